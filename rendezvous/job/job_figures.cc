@@ -2,15 +2,11 @@
 
 #include <algorithm>
 
+#include "rendezvous/job/job_troubles.h"
 #include "rendezvous/run/run.h"
 
 namespace rallypoint::rendezvous {
 namespace {
-
-/// A shorter round has no mean to compare the recent rate with.
-constexpr int64_t kSlowingAfterUs = 60'000'000;
-/// A single evaluation or checkpoint must not look like a slower job.
-constexpr int64_t kSlowingPausesMin = 2;
 
 /// A crash loop is so many failed rounds in a row, of which each was short or made no new step.
 constexpr uint32_t kLoopRoundsMin = 3;
@@ -34,7 +30,8 @@ double per_second(int64_t steps, int64_t us) {
 void measure_nodes(const Run& run, JobFigures& figures) {
   figures.min_nodes = run.row().config().min_nodes();
   figures.max_nodes = run.row().config().max_nodes();
-  if (run.row().state() == v1::FORMING)
+  figures.is_forming = run.row().state() == v1::FORMING;
+  if (figures.is_forming)
     figures.nodes = run.counts().ready;
   else if (run.round() != nullptr)
     figures.nodes = run.round()->nodes();
@@ -51,29 +48,10 @@ void measure_rates(const v1::RoundRecord& round, JobFigures& figures) {
         per_second(tally.steps() - tally.older_steps(), round.last_progress_us() - tally.older_us());
 }
 
-bool has_only_slow_windows(const v1::RoundTally& tally) {
-  return tally.usual_step_ns() != 0 && tally.window_step_ns_size() >= 2 &&
-         std::ranges::min(tally.window_step_ns()) > 2 * tally.usual_step_ns();
-}
-
-bool is_slowing(const v1::RoundRecord& round, const JobFigures& figures) {
-  const v1::RoundTally& tally = round.tally();
-  const int64_t window_us = round.last_progress_us() - tally.older_us();
-  const int64_t length_us = round.last_progress_us() - round.first_report_us();
-  const double usual = std::max(length_us >= kSlowingAfterUs ? figures.mean_steps_per_second : 0,
-                                tally.window_step_ns_size() >= 2 ? figures.usual_steps_per_second : 0);
-  // Workers that stay slow make steps that are as long as a window.
-  const bool is_one_pause =
-      window_us < kSlowingPausesMin * tally.recent_pause_us() && !has_only_slow_windows(tally);
-  return !is_one_pause && !figures.present.is_stalled && !figures.has_lost_count &&
-         figures.steps_per_second < usual / 2;
-}
-
 /// The agents say until when there was no step, and whether the workers do something else.
 void find_counted_stall(const Job& job, const Run& run, const v1::RoundRecord& round, JobFigures& figures) {
   if (round.first_report_us() == 0) {
-    if (figures.present.now_us - round.began_us() > kBusyPauseUsMax)
-      figures.trouble = v1::JobSummary::STALLED;
+    if (figures.present.now_us - round.began_us() > kBusyPauseUsMax) figures.has_stall = true;
     return;
   }
   const int64_t known_us = job.counts()->known_until_us(figures.present.now_us);
@@ -94,7 +72,7 @@ void find_counted_stall(const Job& job, const Run& run, const v1::RoundRecord& r
   const int64_t recurring_us = 2 * round.tally().longest_pause_us();
   if (known_us - since_us >
       (is_busy ? std::max(kBusyPauseUsMax, recurring_us) : std::min(kBusyPauseUsMax, recurring_us)))
-    figures.trouble = v1::JobSummary::STALLED;
+    figures.has_stall = true;
 }
 
 void find_crash_loop(const Job& job, const v1::RoundRecord& round, JobFigures& figures) {
@@ -112,8 +90,6 @@ void find_crash_loop(const Job& job, const v1::RoundRecord& round, JobFigures& f
   figures.loop_last_round = loop.newest->round();
   figures.present.only_crashes = !has_reports(round) && loop.oldest->restarts() == 0 &&
                                  loop.longest_us < kShortRoundUsMax && figures.state != v1::JOB_SUCCEEDED;
-  if (!is_final(figures.state) && figures.trouble < v1::JobSummary::NO_AGENTS)
-    figures.trouble = v1::JobSummary::CRASH_LOOP;
 }
 
 /// Finds workers of a running round that make no steps, unless they have announced the pause.
@@ -126,36 +102,28 @@ void find_stall(const Job& job, const Run& run, const v1::RoundRecord* round, Jo
   figures.stalled_until_us = until_us;
   if (figures.steps.last_step_us <= until_us) {
     figures.present.is_stalled = true;
-    figures.trouble = v1::JobSummary::STALLED;
+    figures.has_stall = true;
     // The others wait for the worker with the fewest steps.
     figures.troubled_rank = job.progress().slowest(
         [&](uint32_t rank) { return !run.has_finished(job.workers_by_rank().at(rank)->node()); });
   } else if (longest->since_us <= until_us &&
              !run.has_finished(job.workers_by_rank().at(longest->rank)->node())) {
-    figures.trouble = v1::JobSummary::STALLED;
+    figures.has_stall = true;
     figures.troubled_rank = longest->rank;
   }
 }
 
-void find_trouble(const Job& job, const Run& run, const v1::RoundRecord* round, JobFigures& figures) {
-  if (run.row().state() == v1::FORMING) {
-    const bool restarts = figures.state == v1::JOB_RESTARTING;
-    figures.trouble = restarts ? v1::JobSummary::RESTARTING : v1::JobSummary::WAITING;
-    if (run.is_empty()) figures.trouble = v1::JobSummary::NO_AGENTS;
-    return;
-  }
+void find_late_workers(const Job& job, const Run& run, const v1::RoundRecord* round, JobFigures& figures) {
   if (figures.is_counted)
     find_counted_stall(job, run, *round, figures);
   else
     find_stall(job, run, round, figures);
   if (const v1::Diagnosis* suspicion = job.suspicion()) {
-    figures.trouble = v1::JobSummary::STALLED;
+    figures.has_stall = true;
     figures.troubled_rank.reset();
     figures.suspected_node = suspicion->verdict().node();
   }
-  if (figures.trouble != v1::JobSummary::NONE) return;
-  figures.troubled_rank = job.straggler();
-  if (figures.troubled_rank) figures.trouble = v1::JobSummary::STRAGGLER;
+  if (!figures.has_stall) figures.troubled_rank = job.straggler();
 }
 
 void measure_account(const v1::RoundRecord& round, JobFigures& figures) {
@@ -186,28 +154,6 @@ int64_t just_failed_since_us(Instant now) {
   return now.us / kMinuteUs * kMinuteUs - kJustFailedUs;
 }
 
-std::string status_of(const JobFigures& figures) {
-  switch (figures.trouble) {
-    case v1::JobSummary::SLOWING:
-    case v1::JobSummary::STRAGGLER:
-      return "slow";
-    case v1::JobSummary::STALLED:
-      return "stalled";
-    case v1::JobSummary::CRASH_LOOP:
-      return "failing";
-    case v1::JobSummary::WAITING:
-      return "waiting";
-    case v1::JobSummary::NO_AGENTS:
-      return "stopped";
-    default:
-      break;
-  }
-  if (figures.present.is_stalled) return "paused";
-  std::string name = name_of(figures.state);
-  for (char& letter : name) letter = static_cast<char>(letter - 'A' + 'a');
-  return name;
-}
-
 JobFigures measure_job(const Job& job, Instant now, Compat compat) {
   JobFigures figures;
   figures.state = job.row().state();
@@ -215,25 +161,23 @@ JobFigures measure_job(const Job& job, Instant now, Compat compat) {
   const bool has_begun = has_launch_begun(job);
   const v1::RoundRecord* round = has_begun ? job.rounds().newest() : nullptr;
   const bool has_ended = is_final(figures.state);
-  if (has_just_failed(job.row(), now, compat)) figures.trouble = v1::JobSummary::JUST_FAILED;
+  figures.has_just_failed = has_just_failed(job.row(), now, compat);
   if (has_begun) figures.steps = job.steps();
   figures.is_counted = round != nullptr && round->is_counted();
   if (figures.steps.last_step_us != 0)
     figures.step_age_us = (has_ended ? job.row().ended_us() : now.us) - figures.steps.last_step_us;
   if (const Run* run = job.run()) {
     measure_nodes(*run, figures);
-    if (!has_ended) find_trouble(job, *run, round, figures);
+    if (!has_ended && !figures.is_forming) find_late_workers(job, *run, round, figures);
   }
-  if (round == nullptr) {
-    if (has_begun && job.row().round() != 0) figures.restarts = static_cast<uint32_t>(job.row().round() - 1);
-    return figures;
+  if (round != nullptr) {
+    find_crash_loop(job, *round, figures);
+    measure_rates(*round, figures);
+    measure_account(*round, figures);
+  } else if (has_begun && job.row().round() != 0) {
+    figures.restarts = static_cast<uint32_t>(job.row().round() - 1);
   }
-  find_crash_loop(job, *round, figures);
-  measure_rates(*round, figures);
-  measure_account(*round, figures);
-  const bool runs_freely = figures.state == v1::JOB_RUNNING || figures.state == v1::JOB_DEGRADED;
-  if (runs_freely && figures.trouble == v1::JobSummary::NONE && is_slowing(*round, figures))
-    figures.trouble = v1::JobSummary::SLOWING;
+  figures.trouble = find_trouble(job, figures);
   return figures;
 }
 

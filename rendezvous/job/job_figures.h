@@ -16,16 +16,20 @@ namespace rallypoint::rendezvous {
 
 struct JobFigures {
   v1::JobState state = v1::JOB_STATE_UNSPECIFIED;
+  /// It follows from the other fields, by the table in rendezvous/job/job_troubles.cc.
   v1::JobSummary::Trouble trouble = v1::JobSummary::NONE;
+  bool has_just_failed = false;
+  bool is_forming = false;  ///< True if the job has a run that waits for its next round.
+  /// True if a hang is suspected, or workers have made no step for longer than a pause would explain.
+  bool has_stall = false;
   /// The worker that a stall or a straggler is about. A stall of all workers at one step has none.
   std::optional<uint32_t> troubled_rank;
   /// The node that the verdict on a suspected hang names; may be empty.
   std::string suspected_node;
 
-  /// Of a crash loop: the rounds that have failed in a row, the time since the first of them began, and the
-  /// last.
+  /// The rounds that have failed in a row. This and the next two are 0 unless the job is in a crash loop.
   uint32_t loop_rounds = 0;
-  int64_t loop_us = 0;
+  int64_t loop_us = 0;  ///< since the first of these rounds began
   uint64_t loop_last_round = 0;
 
   uint32_t nodes = 0;  ///< as in v1.JobSummary
@@ -58,9 +62,6 @@ struct JobFigures {
   if (compat <= Compat::k0_2) return false;  // In that release, no ended job has trouble.
   return job.state() == v1::JOB_FAILED && job.ended_us() >= just_failed_since_us(now);
 }
-
-/// One word; see v1.JobSummary.status.
-[[nodiscard]] std::string status_of(const JobFigures& figures);
 
 /// `now` is cluster time, and not before the last applied entry. Takes O(log n), and in a crash loop
 /// O(rounds).

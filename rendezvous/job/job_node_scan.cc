@@ -39,8 +39,7 @@ NodeCondition condition_when_seated(const v1::Member& node, const v1::Run& run,
   if (run.state() != v1::RUNNING) return node.hold_until_us() != 0 ? v1::JobNode::BUSY : v1::JobNode::AWAITED;
   if (!figures.suspected_node.empty())
     return figures.suspected_node == node.node().name() ? v1::JobNode::STALLED : v1::JobNode::RUNNING;
-  if (figures.is_counted)
-    return figures.trouble == v1::JobSummary::STALLED ? v1::JobNode::STALLED : v1::JobNode::RUNNING;
+  if (figures.is_counted) return figures.has_stall ? v1::JobNode::STALLED : v1::JobNode::RUNNING;
   if (reports.oldest_step_us != 0 && reports.oldest_step_us <= figures.stalled_until_us)
     return v1::JobNode::STALLED;
   return reports.has_straggler ? v1::JobNode::STRAGGLER : v1::JobNode::RUNNING;

@@ -9,6 +9,7 @@
 #include "rendezvous/job/job_page.h"
 #include "rendezvous/job/job_status.h"
 #include "rendezvous/job/job_summary.h"
+#include "rendezvous/job/job_troubles.h"
 #include "rendezvous/job_words.h"
 
 namespace rallypoint::rendezvous {
@@ -24,10 +25,11 @@ constexpr size_t kMeasureWork = 8;
 /// so that their rows stay in place. Jobs that have just failed come after those that can still be saved.
 int64_t worst_first_number(const v1::Job& job, v1::JobSummary::Trouble trouble) {
   constexpr int64_t kClass = int64_t{1} << 56;
+  static_assert(kTroubleSeverityMax <= INT64_MAX / kClass);
   const int64_t changed_us = std::clamp<int64_t>(job.changed_wall_us(), 0, kClass - 2);
   if (trouble == v1::JobSummary::JUST_FAILED) return -1 - changed_us;
   if (is_final(job.state())) return INT64_MAX - changed_us;
-  return job.state() == v1::JOB_QUEUED ? 1 : -int64_t{trouble} * kClass;
+  return job.state() == v1::JOB_QUEUED ? 1 : -trouble_severity(trouble) * kClass;
 }
 
 int64_t order_number(SummariesRequest::Order order, const Job& job, const JobFigures& figures) {

@@ -4,6 +4,8 @@
 #include <cmath>
 
 #include "raft/base/known_texts.h"
+#include "rendezvous/job/job_troubles.h"
+#include "rendezvous/job/job_waits.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
 
@@ -12,102 +14,6 @@ namespace {
 
 constexpr size_t kWhyBytesMax = 600;
 constexpr const char* kUnknownStatus = "unknown";
-
-/// The nodes that keep a forming run from starting.
-struct Absences {
-  NameList awaited;  ///< They have a seat in the broken round, and have not rejoined.
-  NameList gone;     ///< They had one.
-  NameList drained;
-  NameList parked;         ///< for another reason
-  int64_t give_up_us = 0;  ///< when the first waiting agent times out
-};
-
-Absences absences_of(const Run& run) {
-  Absences found;
-  for (const auto& [name, node] : run.nodes()) {
-    if (node.row.hold_until_us() != 0) continue;
-    if (node.row.state() == v1::SEATED)
-      found.awaited.add(name);
-    else if (node.row.drained())
-      found.drained.add(name);
-    else if (node.is_present() && node.is_parked())
-      found.parked.add(name);
-    else if (node.is_present())
-      found.give_up_us = earliest_set({found.give_up_us, run.join_deadline(node)});
-    else if (node.row.last_round() == run.row().last_round())
-      found.gone.add(name);
-  }
-  return found;
-}
-
-void add_drained(std::string& why, const Absences& absences) {
-  if (absences.drained.size() != 0) add_clause(why, "leaves out " + absences.drained.text() + " (drained)");
-}
-
-std::string why_it_forms(const Run& run, int64_t now_us) {
-  const v1::Run& row = run.row();
-  const Absences absences = absences_of(run);
-  const uint32_t expected = run.counts().ready + run.counts().seated - run.counts().drained;
-  const uint32_t missing = row.config().min_nodes() - std::min(expected, row.config().min_nodes());
-  std::string why;
-  if (missing != 0) why = "needs " + count_text(missing, "more node");
-  if (missing != 0 && absences.gone.size() != 0) why += " (gone: " + absences.gone.text() + ")";
-  if (run.counts().holding != 0)
-    add_clause(why, "waits for " + holders_text(run.nodes(), run.counts().holding));
-  if (absences.awaited.size() != 0) add_clause(why, "waits for " + absences.awaited.text() + " to rejoin");
-  add_drained(why, absences);
-  if (absences.parked.size() != 0) add_clause(why, "leaves out " + absences.parked.text());
-  if (missing != 0) {
-    if (absences.give_up_us != 0) add_clause(why, "gives up in " + span_text(absences.give_up_us - now_us));
-  } else if (row.backoff_until_us() > now_us) {
-    add_clause(why, "pauses for another " + span_text(row.backoff_until_us() - now_us) + " after " +
-                        count_text(row.failures(), "failure"));
-  } else if (absences.awaited.size() == 0 && run.counts().holding == 0) {
-    add_clause(why, "starts in " + span_text(run.last_call_end_us() - now_us) + ", or when " +
-                        count_text(row.config().max_nodes(), "node") + " have come");
-  }
-  return why;
-}
-
-std::string why_it_is_empty(const v1::Run& run, int64_t now_us) {
-  std::string why = "no agent is left: launch the job again, or cancel it";
-  if (const int64_t abandon_us = run.config().abandon_ms() * 1000; abandon_us != 0)
-    why += "; it fails in " + span_text(run.empty_since_us() + abandon_us - now_us);
-  return why;
-}
-
-std::string worker_text(const v1::Worker& worker) {
-  const std::string rank = "rank " + std::to_string(worker.rank());
-  return worker.node().empty() ? rank : shortened(worker.node(), 100) + " (" + rank + ")";
-}
-
-std::string lag_text(const v1::Worker& worker, const JobFigures& figures) {
-  return worker_text(worker) + " is " +
-         count_text(static_cast<uint64_t>(lag_of(worker.step(), figures.steps.median)), "step") + " behind";
-}
-
-std::string why_it_stalls(const v1::Worker* worker, const JobFigures& figures) {
-  if (worker != nullptr && !figures.present.is_stalled)
-    return worker_text(*worker) + " has made no step for " +
-           span_text(figures.present.now_us - worker->progressed_us());
-  std::string why = "no worker has made a step for " + span_text(figures.step_age_us);
-  if (worker != nullptr) add_clause(why, lag_text(*worker, figures));
-  return why;
-}
-
-/// The exception says more than the node that raised it first.
-std::string why_it_loops(const Job& job, const JobFigures& figures) {
-  const auto& rounds = job.rounds().all();
-  const v1::RoundRecord& last =
-      std::ranges::lower_bound(rounds, figures.loop_last_round, {}, [](const auto& one) {
-        return one.record.round();
-      })->record;
-  const bool is_exception =
-      last.end() == v1::RoundRecord::WORKER_FAILED && !last.hung() && !last.error().empty();
-  return std::to_string(figures.loop_rounds) + " rounds have failed in " + span_text(figures.loop_us) +
-         (figures.present.only_crashes ? " without a step" : "") +
-         "; the last cause: " + (is_exception ? last.error() : last.cause());
-}
 
 /// What is worth knowing about a job without trouble.
 std::string remark_on(const Job& job, const JobFigures& figures) {
@@ -125,49 +31,10 @@ std::string remark_on(const Job& job, const JobFigures& figures) {
     add_clause(remark,
                "has " + std::to_string(figures.nodes) + " of " + count_text(figures.max_nodes, "node"));
   if (figures.nodes < figures.max_nodes && job.run()->counts().parked != 0)
-    add_drained(remark, absences_of(*job.run()));
+    add_drained_nodes(remark, *job.run());
   if (const uint32_t newcomers = job.run()->counts().ready; newcomers != 0)
     add_clause(remark, count_text(newcomers, "newcomer") + (newcomers == 1 ? " waits" : " wait"));
   return remark;
-}
-
-std::string why_of(const Job& job, const v1::Worker* worker, const JobFigures& figures) {
-  const int64_t now_us = figures.present.now_us;
-  std::string why;
-  switch (figures.trouble) {
-    case v1::JobSummary::SLOWING:
-      return "makes " + rate_text(figures.steps_per_second) + " steps/s; before, it made " +
-             rate_text(std::max(figures.usual_steps_per_second, figures.mean_steps_per_second));
-    case v1::JobSummary::CRASH_LOOP:
-      why = why_it_loops(job, figures);
-      if (figures.state == v1::JOB_RESTARTING) add_clause(why, "it " + why_it_forms(*job.run(), now_us));
-      return why;
-    case v1::JobSummary::STRAGGLER:
-      why = lag_text(*worker, figures);
-      if (const size_t others = job.straggling_nodes() - 1; others != 0)
-        why += "; " + count_text(others, "more node") + (others == 1 ? " is" : " are") + " behind";
-      return why;
-    case v1::JobSummary::STALLED:
-      if (const v1::Diagnosis* suspicion = job.suspicion())
-        return "no progress for " + span_text(now_us - suspicion->since_us()) + "; " +
-               suspicion->verdict().text();
-      if (figures.is_counted && figures.present.is_stalled &&
-          job.counts()->known_until_us(now_us) == now_us && job.counts()->row().due_us() < now_us)
-        return "no agent has reported a step for " + span_text(figures.step_age_us);
-      return why_it_stalls(worker, figures);
-    case v1::JobSummary::WAITING:
-    case v1::JobSummary::RESTARTING:
-      why = why_it_forms(*job.run(), now_us);
-      break;
-    case v1::JobSummary::NO_AGENTS:
-      why = why_it_is_empty(job.run()->row(), now_us);
-      break;
-    default:
-      return remark_on(job, figures);
-  }
-  if (figures.state == v1::JOB_RESTARTING && !job.row().cause().empty())
-    add_clause(why, "round " + std::to_string(job.row().round()) + " ended: " + job.row().cause());
-  return why;
 }
 
 void add_steps(const JobFigures& figures, v1::JobSteps& steps) {
@@ -188,24 +55,7 @@ std::string predicate_of(const v1::JobSummary& job) {
   const std::string why = job.why().empty() ? "" : ": " + job.why();
   if (job.status() == kUnknownStatus) return "is in an unknown state" + why;
   if (job.status() == "paused") return "pauses in " + round + why;
-  switch (job.trouble()) {
-    case v1::JobSummary::CRASH_LOOP:
-      return "is in a crash loop" + why;
-    case v1::JobSummary::SLOWING:
-      return "has slowed down in " + round + ": it " + job.why();
-    case v1::JobSummary::STRAGGLER:
-      return "is slow in " + round + why;
-    case v1::JobSummary::STALLED:
-      return "has stalled in " + round + why;
-    case v1::JobSummary::WAITING:
-      return "waits with " + nodes + ": it " + job.why();
-    case v1::JobSummary::RESTARTING:
-      return "restarts: it " + job.why();
-    case v1::JobSummary::NO_AGENTS:
-      return "has stopped, and " + job.why();
-    default:
-      break;
-  }
+  if (const TroubleRow* trouble = trouble_row(job.trouble())) return trouble->predicate(job);
   switch (job.state()) {
     case v1::JOB_QUEUED:
       return "is queued" + why;
@@ -229,6 +79,7 @@ std::string predicate_of(const v1::JobSummary& job) {
 void mark_as_unknown(v1::JobSummary& summary) {
   summary.set_why("the cluster has no leader; before that, the job was " + summary.status());
   summary.set_status(kUnknownStatus);
+  summary.clear_tone();
   if (summary.has_goodput()) summary.set_goodput_certainty(v1::JobSummary::UNKNOWN);
   if (summary.has_steps()) summary.mutable_steps()->clear_per_second();
 }
@@ -237,14 +88,16 @@ void mark_as_unknown(v1::JobSummary& summary) {
 
 v1::JobSummary summarize_job(const Job& job, const JobFigures& figures, bool is_stale) {
   const v1::Job& row = job.row();
-  const v1::Worker* worker =
-      figures.troubled_rank ? job.workers_by_rank().at(*figures.troubled_rank).get() : nullptr;
+  const v1::Worker* worker = troubled_worker(job, figures);
+  const TroubleRow* trouble = trouble_row(figures.trouble);
   v1::JobSummary summary;
   summary.set_id(row.id());
   summary.set_state(figures.state);
   summary.set_trouble(figures.trouble);
   summary.set_status(status_of(figures));
-  summary.set_why(shortened(why_of(job, worker, figures), kWhyBytesMax));
+  if (trouble != nullptr) summary.set_tone(trouble->tone);
+  summary.set_why(
+      shortened(trouble != nullptr ? trouble->why(job, figures) : remark_on(job, figures), kWhyBytesMax));
   if (worker != nullptr || is_final(figures.state) || figures.state == v1::JOB_RESTARTING)
     summary.set_culprit(
         shortened(worker != nullptr ? worker->node() : row.culprit(), JobLimits::kIdBytesMax));

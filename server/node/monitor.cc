@@ -4,6 +4,7 @@
 #include <tuple>
 
 #include "rendezvous/job/job_book.h"
+#include "rendezvous/job/job_troubles.h"
 #include "rendezvous/series.pb.h"
 #include "server/node/limit_metrics.h"
 #include "server/obs/job_metrics.h"
@@ -27,17 +28,17 @@ struct Monitor::Candidate {
   Candidate(const rendezvous::Job& of, Instant cluster_time, bool followed)
       : job(&of), is_followed(followed), created_us(of.row().created_wall_us()) {
     const rendezvous::JobFigures figures = rendezvous::measure_job(of, cluster_time);
-    trouble = figures.trouble;
+    severity = rendezvous::trouble_severity(figures.trouble);
     has_restarted = figures.restarts != 0;
   }
 
-  [[nodiscard]] bool is_healthy() const { return trouble == v1::JobSummary::NONE && !has_restarted; }
+  [[nodiscard]] bool is_healthy() const { return severity == 0 && !has_restarted; }
   /// Among equals, a job keeps its series, so that they are not broken. The youngest gives way first, so that
   /// the trials of a sweep displace each other.
-  [[nodiscard]] auto urgency() const { return std::tuple(trouble, has_restarted, is_followed, -created_us); }
+  [[nodiscard]] auto urgency() const { return std::tuple(severity, has_restarted, is_followed, -created_us); }
 
   const rendezvous::Job* job;
-  v1::JobSummary::Trouble trouble = v1::JobSummary::NONE;
+  int severity = 0;
   bool has_restarted = false;  ///< A restart can begin and end between two samples.
   bool is_followed;
   int64_t created_us;

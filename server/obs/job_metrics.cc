@@ -2,6 +2,7 @@
 
 #include <cctype>
 
+#include "rendezvous/job/job_troubles.h"
 #include "server/obs/metrics_page.h"
 
 namespace rallypoint::server {
@@ -78,12 +79,10 @@ constexpr JobMetric kJobMetrics[] = {
     {"rallypoint_job_step_age_seconds", "The time since any worker made a step.", has_job_steps,
      [](const JobFigures& job) { return static_cast<double>(job.step_age_us) / 1e6; }},
     {"rallypoint_job_stalled", "Whether workers have made no step for much longer than usual.",
-     is_always_known, [](const JobFigures& job) -> double { return job.trouble == v1::JobSummary::STALLED; }},
-    {"rallypoint_job_slow", "Whether the job has a straggler or runs at less than half of its usual rate.",
      is_always_known,
-     [](const JobFigures& job) -> double {
-       return job.trouble == v1::JobSummary::STRAGGLER || job.trouble == v1::JobSummary::SLOWING;
-     }},
+     [](const JobFigures& job) -> double { return rendezvous::status_of(job) == "stalled"; }},
+    {"rallypoint_job_slow", "Whether the job has a straggler or runs at less than half of its usual rate.",
+     is_always_known, [](const JobFigures& job) -> double { return rendezvous::status_of(job) == "slow"; }},
 };
 
 void append_lost_time(MetricsPage& page, const std::string& run, const rendezvous::Lost& lost) {
@@ -109,9 +108,11 @@ void append_job_census(std::string& out, const JobCensus& census, const auth::Po
   for (const auto& [run, job] : jobs)
     if (job->trouble != v1::JobSummary::NONE)
       troubles.push_back(run + "," + metric_label("status", rendezvous::status_of(*job)));
+  const std::string failed =
+      metric_label("status", rendezvous::trouble_row(v1::JobSummary::JUST_FAILED)->status);
   for (const std::string& id : census.just_failed)
     if (policy.check_run(caller, auth::Access::kRead, id).is_ok())
-      troubles.push_back(run_label(id) + ",status=\"failed\"");
+      troubles.push_back(run_label(id) + "," + failed);
   if (!troubles.empty())
     page.describe("rallypoint_job_needs_attention", "gauge",
                   "1 for a job that needs attention, with the status that the console shows.");

@@ -44,13 +44,12 @@ def _families(summary: Message) -> Iterator[_Family]:
     yield "min_nodes", "Nodes that a round needs.", {"": summary["min_nodes"]}
     yield "max_nodes", "Nodes that a round may have.", {"": summary["max_nodes"]}
     yield "restarts_total", "Restarts since the job was launched.", {"": summary["restarts"]}
-    trouble = summary["trouble"]
-    yield "stalled", "Whether workers have made no step for much longer than usual.", {"": trouble == "STALLED"}
-    is_slow = trouble in ("STRAGGLER", "SLOWING")
-    yield "slow", "Whether the job has a straggler or runs at less than half of its usual rate.", {"": is_slow}
-    if trouble != "NONE":
+    status = summary["status"]
+    yield "stalled", "Whether workers have made no step for much longer than usual.", {"": status == "stalled"}
+    yield "slow", "Whether the job has a straggler or runs at less than half of its usual rate.", {"": status == "slow"}
+    if summary["trouble"] != "NONE":
         help_text = "1 for a job that needs attention, with the status that the console shows."
-        yield "needs_attention", help_text, {f',status="{summary["status"]}"': 1}
+        yield "needs_attention", help_text, {f',status="{status}"': 1}
     if "goodput" in summary and summary.get("goodput_certainty") != "UNKNOWN":
         help_text = "The share of the job's time that was not lost. It is missing while it is unknown."
         yield "goodput_ratio", help_text, {"": summary["goodput"]}

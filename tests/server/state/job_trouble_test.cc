@@ -278,6 +278,60 @@ TEST_F(JobTrouble, ACrashLoopNeedsAttentionUntilARoundLasts) {
   EXPECT_EQ(summary().status(), "running");
 }
 
+TEST_F(JobTrouble, EachTroubleHasItsNumberWordToneAndPlaceInTheList) {
+  const auto start = [&](const char* job, const Names& nodes) {
+    id = job;
+    meet(nodes);
+  };
+  start("stall", {"a"});
+  train(1, 3);
+  start("slowing", {"a"});
+  count_for(40, count_for(100, 1, 10), 1);
+  start("well", {"a"});
+  start("failure", {"a"});
+  v1::CloseRequest close;
+  close.set_run(id);
+  must(Kind::kClose, close);
+  start("loop", {"a"});
+  for (int round = 1; round <= 3; ++round) crash();
+  start("empty", {"a"});
+  lose("a");
+  start("restart", {"a", "b"});
+  lose("b");
+  id = "wait";
+  join("a");
+  config.set_straggler_steps(5);
+  start("straggler", {"a", "b", "c"});
+  report(1);
+  for (const char* node : {"a", "b"}) report(20, node);
+
+  Names rows;
+  const v1::JobSummariesResponse list = summaries();
+  for (const v1::JobSummary& job : list.jobs())
+    rows.push_back(job.id() + ' ' + std::to_string(job.trouble()) + ' ' + job.status() + ' ' +
+                   v1::JobSummary::Tone_Name(job.tone()));
+  EXPECT_EQ(rows,
+            (Names{"loop 7 failing BAD", "stall 6 stalled BAD", "empty 5 stopped BAD",
+                   "restart 4 restarting WARNING", "wait 3 waiting WARNING", "straggler 2 slow WARNING",
+                   "slowing 1 slow WARNING", "failure 8 failed BAD", "well 0 running TONE_UNSPECIFIED"}));
+  is_stale = true;
+  EXPECT_EQ(summary().tone(), v1::JobSummary::TONE_UNSPECIFIED);
+}
+
+TEST_F(JobTrouble, ACrashLoopHidesARestartButNeitherAStallNorTheLossOfAllAgents) {
+  meet({"a"});
+  for (int round = 1; round <= 3; ++round) crash();
+  train(1, 3);
+  EXPECT_EQ(summary().status(), "failing");
+  pass(20);
+  EXPECT_EQ(summary().status(), "stalled");
+  fail("a", "out of memory");
+  EXPECT_EQ(summary().state(), v1::JOB_RESTARTING);
+  EXPECT_EQ(summary().status(), "failing");
+  lose("a");
+  EXPECT_EQ(summary().status(), "stopped");
+}
+
 TEST_F(JobTrouble, LongRoundsThatFailAtTheSameStepAreACrashLoopToo) {
   meet({"a"});
   for (int round = 1; round <= 4; ++round) {

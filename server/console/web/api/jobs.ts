@@ -20,17 +20,8 @@ export type LostTime = Decoded<typeof lostTime>;
 const jobSummary = message({
   id: name,
   state: text,
-  trouble: oneOf(
-    "NONE",
-    "SLOWING",
-    "STRAGGLER",
-    "WAITING",
-    "RESTARTING",
-    "NO_AGENTS",
-    "STALLED",
-    "CRASH_LOOP",
-    "JUST_FAILED",
-  ),
+  trouble: text,
+  tone: oneOf("TONE_UNSPECIFIED", "WARNING", "BAD"),
   status: text,
   why: text,
   culprit: name,
@@ -61,6 +52,10 @@ const jobSummary = message({
   goodput_certainty: oneOf("CERTAINTY_UNSPECIFIED", "MEASURED", "AT_MOST", "UNKNOWN"),
 });
 export type JobSummary = Decoded<typeof jobSummary>;
+
+export function hasTrouble(job: JobSummary): boolean {
+  return job.trouble !== "" && job.trouble !== "NONE";
+}
 
 export function hasEnded(job: JobSummary): boolean {
   return ["JOB_SUCCEEDED", "JOB_FAILED", "JOB_CANCELLED"].includes(job.state);

@@ -1,5 +1,5 @@
 // How the states of jobs, rounds and nodes are called and drawn on all pages.
-import type { JobSummary, LostTime, RoundEnd } from "../api/jobs";
+import { hasTrouble, type JobSummary, type LostTime, type RoundEnd } from "../api/jobs";
 import type { Condition } from "../api/nodes";
 import { duration, kNone, percent } from "../text/format";
 import { Status, type Tone } from "./status";
@@ -18,20 +18,15 @@ export function stateTone(state: string): Tone {
   return kStateTones[state] ?? "neutral";
 }
 
-const kStatusTones: Record<string, Tone> = {
-  failing: "bad",
-  stalled: "bad",
-  stopped: "bad",
-  failed: "bad",
-  paused: "busy",
-  unknown: "neutral",
-};
+/** Members before 0.4.0 send no tone. A new trouble does not belong here. */
+const kBadStatusesOfOlderMembers = ["failing", "stalled", "stopped", "failed"];
 
 /** The colour of the server's status. */
-export function jobTone({ status, trouble, state }: JobSummary): Tone {
-  const tone = kStatusTones[status];
-  if (tone) return tone;
-  return trouble === "NONE" ? stateTone(state) : "warning";
+export function jobTone(job: JobSummary): Tone {
+  if (job.tone !== "TONE_UNSPECIFIED") return job.tone === "BAD" ? "bad" : "warning";
+  if (job.status === "unknown") return "neutral";
+  if (hasTrouble(job)) return kBadStatusesOfOlderMembers.includes(job.status) ? "bad" : "warning";
+  return job.status === "paused" ? "busy" : stateTone(job.state);
 }
 
 const kEnds: Record<RoundEnd, [Tone, string]> = {

@@ -1,6 +1,6 @@
 // The first page: which jobs need attention, and whether the cluster is well.
 import { type Cluster, endpoint, outageRemedy, quotaShare, useCluster } from "../api/cluster";
-import { readSummaries, type Summaries } from "../api/jobs";
+import { hasTrouble, readSummaries, type Summaries } from "../api/jobs";
 import { readTorchRuns } from "../api/listings";
 import { usePoll } from "../api/poll";
 import { withCode } from "../components/code_text";
@@ -120,7 +120,7 @@ function JobCounts({ summaries }: { summaries: Summaries }) {
 }
 
 function overallTone(summaries: Summaries, cluster?: Cluster): Tone {
-  const hasBadJob = summaries.jobs.some((job) => job.trouble !== "NONE" && jobTone(job) === "bad");
+  const hasBadJob = summaries.jobs.some((job) => hasTrouble(job) && jobTone(job) === "bad");
   if (cluster?.severity === "ERROR" || summaries.time.is_stale || hasBadJob) return "bad";
   return summaries.attention > 0 || cluster?.severity === "WARNING" ? "warning" : "good";
 }
