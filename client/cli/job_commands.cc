@@ -78,6 +78,8 @@ Run declare_show(CLI::App&) {
     const Status first = page.status();
     if (shows_last_known(c, first)) page = fetch_job_page(c.session(), *id, 0, Freshness::kLastKnown);
     if (!page.is_ok()) return no_job(c, first);
+    // Scripts may read the verdict in any of its places, so a pipe gets them all.
+    if (c.printer.width != 0 && c.global.compat > Compat::k0_3) *page = with_one_verdict(std::move(*page));
     c.out << job_page(*page, 0, c.printer.width, c.global.compat);
     if (page->detail.time().is_stale()) return c.failed(first);
     if (page->detail.data().empty()) return {};

@@ -36,7 +36,7 @@ std::string shown_state(const v1::JobSummary& job) {
 /// Members of the oldest releases send no status.
 std::string shown_status(const v1::JobSummary& job) { return job.status().empty() ? shown_state(job) : shown(job.status(), 20); }
 
-/// The state of such a job is still "running".
+/// The state of such a job is still "running", and scripts find these two statuses before its reason. Others need no label.
 bool runs_badly(const v1::JobSummary& job) { return job.status() == "slow" || job.status() == "stalled"; }
 
 std::string why_text(const v1::JobSummary& job) {
@@ -341,6 +341,16 @@ std::string event_line(const v1::JobEvent& event, Compat compat) {
   if (!event.cause().empty()) text += "  " + shown(with_culprit(event.cause(), event.culprit()), 400, compat);
   text.erase(text.find_last_not_of(' ') + 1);
   return text;
+}
+
+JobPage with_one_verdict(JobPage job) {
+  if (!job.detail.has_diagnosis()) return job;
+  const auto shorten = [&](std::string* text) { *text = without_verdict(std::move(*text), job.detail.diagnosis().verdict()); };
+  shorten(job.detail.mutable_verdict());
+  shorten(job.detail.mutable_summary()->mutable_why());
+  if (job.detail.has_last_restart()) shorten(job.detail.mutable_last_restart()->mutable_cause());
+  for (v1::JobNode& node : job.nodes) shorten(node.mutable_note());
+  return job;
 }
 
 std::string job_page(const JobPage& job, size_t lines, size_t width, Compat compat) {

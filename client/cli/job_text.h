@@ -32,6 +32,8 @@ enum class JobColumns : uint8_t {
 };
 std::string job_list(const v1::JobSummariesResponse& jobs, size_t width = 0, JobColumns which = JobColumns::kPlain, Compat compat = Compat::kNone);
 std::string event_line(const v1::JobEvent& event, Compat compat = Compat::kNone);
+/// Leaves the verdict on a hang only above its stacks, with which a page without a limit of lines ends.
+JobPage with_one_verdict(JobPage job);
 /// A page of at most `lines` lines of at most `width` columns (0 = as many as it takes).
 std::string job_page(const JobPage& job, size_t lines, size_t width, Compat compat = Compat::kNone);
 std::string rounds_text(const v1::JobRoundsResponse& rounds, size_t width, Compat compat = Compat::kNone);

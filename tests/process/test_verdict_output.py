@@ -40,6 +40,28 @@ def test_the_verdict_and_the_stacks_are_shown(make_cluster: Callable[..., Cluste
         assert "rank 0: KeyError: 'x', at train.py:7 in main" in cli.ok(*command)
 
 
+def test_a_terminal_gets_the_verdict_on_a_hang_once(make_cluster: Callable[..., Cluster], binary: str) -> None:
+    node = make_cluster(1).nodes[0]
+    cli = Cli(binary, node.client_url)
+    job = HangingJob(node, "train", workers=4, min_nodes=2)
+
+    def verdicts_on_terminal(*options: str) -> int:
+        with cli.on_terminal("job", "show", "train", *options, width=120) as terminal:
+            page = terminal.finish()
+        assert re.search(r"(?m)^verdict on the .*hang in round 1: rank 6 on node b", page)
+        return " ".join(page.split()).count("rank 6 on node b")
+
+    job.meet("a", "b")
+    job.hang(6, LINE)
+    assert cli.ok("job", "show", "train").count("rank 6 on node b") == 4
+    assert verdicts_on_terminal("--compat=0.3") == 4
+    assert verdicts_on_terminal() == 1
+    job.raise_error("a", "rank 0: Timed out", is_consequence=True)
+    assert verdicts_on_terminal() == 1
+    job.meet("a", "b")
+    assert verdicts_on_terminal() == 1
+
+
 def test_a_stall_without_reports_is_lost_time(make_cluster: Callable[..., Cluster], binary: str) -> None:
     node = make_cluster(1).nodes[0]
     cli = Cli(binary, node.client_url)

@@ -77,6 +77,39 @@ TEST(CliJobText, AJobWithoutAgentsIsNotShownAsRestarting) {
   EXPECT_THAT(list_of(page), HasSubstr("stopped"));
 }
 
+TEST(CliJobText, ATroubleOfALaterReleaseIsShownInTheServersWords) {
+  JobPage page = running(1);
+  v1::JobSummary& job = *page.detail.mutable_summary();
+  job.set_trouble(static_cast<v1::JobSummary::Trouble>(99));
+  job.set_status("hot");
+  job.set_why("a GPU is throttled");
+  EXPECT_THAT(job_page(page, 0, 0), AllOf(HasSubstr("status: hot\n"), HasSubstr("note: a GPU is throttled\n")));
+  EXPECT_THAT(list_of(page), HasSubstr("hot     a GPU is throttled\n"));
+}
+
+TEST(CliJobText, OneVerdictIsLeftAlsoIfTheServerHasCutItsQuotes) {
+  const std::string start = "rank 1 on node node-0, at /home/user/project/train", verdict = start + ".py:20 in main: 1 rank waits";
+  for (const std::string& quote : {verdict, start + "...", start + ".py..."}) {
+    JobPage page = running(1);
+    page.detail.mutable_diagnosis()->set_round(3);
+    page.detail.mutable_diagnosis()->mutable_verdict()->set_text(verdict);
+    page.detail.set_verdict("train has stalled: no progress; " + quote + (quote == verdict ? "." : "") + " Its goodput is unknown.");
+    page.detail.mutable_summary()->set_status("stalled");
+    page.detail.mutable_summary()->set_why("no progress; " + quote);
+    page.detail.mutable_summary()->set_restarts(1);
+    page.detail.mutable_last_restart()->set_cause("rank 1 hangs: " + quote + "; then it failed");
+    page.nodes[0].set_note(quote + "; 1 failure");
+    const std::string text = job_page(with_one_verdict(page), 0, 0);
+    EXPECT_EQ(text.find(start), text.rfind(start)) << text;
+    EXPECT_THAT(text, AllOf(HasSubstr("\ntrain has stalled: no progress. Its goodput is unknown.\n"), HasSubstr("\nstalled: no progress\n"),
+                            HasSubstr("hangs: see the verdict below; then it failed\n"), HasSubstr("  see the verdict below; 1 failure\n"),
+                            HasSubstr("\nverdict on the hang in round 3: " + verdict)));
+
+    page.nodes[0].set_note(start + ".py:99 in save: another verdict...");
+    EXPECT_EQ(with_one_verdict(page).nodes[0].note(), page.nodes[0].note());
+  }
+}
+
 TEST(CliJobText, APageSaysHowManyNodesItLeavesOut) {
   JobPage job = running(12);
   job.node_count = 3000;
