@@ -164,7 +164,7 @@ class Comparison:
             self.note(name, f"Only {server.keys:,} of {wanted:,} keys fit the limits of time, memory and disk.")
         if server.keys > before:
             if server.kind == "zookeeper":  # Java compiles its code while it runs.
-                for work, share in (("put", 8), ("range", 3)):
+                for work, share in (("put", 20), ("range", 10)):
                     seconds = share * min(1, self.options.seconds)
                     server.run(work, *PACKED.split(), "--keys", server.keys, "--warm-up", 0, "--seconds", seconds)
             server.settle(15)

@@ -249,9 +249,10 @@ func runOpenMix() {
 	x := newOpenMix()
 	runtime.GOMAXPROCS(1) // Further threads would spin on the members' cores.
 	x.offer(float64(*rate), warmUp)
-	cpu, answered := sumOfMembers((*member).cpuMicroseconds), x.answered.Load()
+	began, cpu, answered := time.Now(), sumOfMembers((*member).cpuMicroseconds), x.answered.Load()
 	all := x.offer(float64(*rate), *duration)
 	cpu, answered = sumOfMembers((*member).cpuMicroseconds)-cpu, x.answered.Load()-answered
+	report("answered writes/s", float64(answered)/time.Since(began).Seconds())
 	x.unanswered.Wait()
 	report("p50, ms", all.milliseconds(.5))
 	report("p99, ms", all.milliseconds(.99))
@@ -260,5 +261,6 @@ func runOpenMix() {
 		report("µs of CPU per write", cpu/float64(answered))
 	}
 	report("failed writes", all.failures())
+	report("failed writes, %", 100*all.failures()/float64(all.count()))
 	report("cancelled watchers", float64(x.seen.canceled.Load()))
 }
