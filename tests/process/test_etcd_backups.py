@@ -105,7 +105,9 @@ def test_etcd_serves_all_revisions_and_leases(ours: NewMember, etcds: NewMember,
 
     etcd = real_etcd.start_from(etcds(), backup)
     assert history_of(V3(etcd), compacted) == history_of(V3(origin), compacted)
-    for lease in LEASES:
+    # conda-forge's etcd loads no lease whose id is negative or the largest, not even its own (etcd-io/etcd#13676).
+    is_old = "Version: 3.4.16" in subprocess.check_output([etcd.cluster.binary, "--version"], text=True)
+    for lease in LEASES[:1] if is_old else LEASES:
         assert V3(etcd).keep_alive(lease) == LEASE_SECONDS
         V3(etcd).revoke(lease)
         assert V3(etcd).get(f"leased/{lease}") is None

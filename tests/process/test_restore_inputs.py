@@ -6,6 +6,7 @@ import lzma
 import os
 import pty
 import random
+import shutil
 import subprocess
 import tarfile
 from collections.abc import Callable, Iterator
@@ -70,6 +71,8 @@ PACKINGS: dict[str, Callable[[bytes], bytes]] = {
 
 @pytest.mark.parametrize("packing", PACKINGS)
 def test_all_packings_are_read_from_files_and_pipes(run: Run, backup: bytes, tmp_path: Path, packing: str) -> None:
+    if packing == "zstd in frames" and not shutil.which("pzstd"):
+        pytest.skip("it needs pzstd")
     (tmp_path / "plain").write_bytes(backup)
     packed = PACKINGS[packing](backup)
     (tmp_path / "nightly").write_bytes(packed)
