@@ -51,6 +51,7 @@ class System:
             "PATH": f"{self.folder}:{os.defpath}",
             "RALLYPOINT_OS_RELEASE": str(self.folder / "os-release"),
             "RALLYPOINT_CONDA_ENV": str(self.folder / "conda-env"),
+            "HOME": str(self.folder),
             **variables,
         }
         done = subprocess.run(
@@ -118,6 +119,14 @@ def test_missing_packages_are_usable_only_if_sudo_would_work(tmp_path: pathlib.P
 def test_the_user_may_choose(tmp_path: pathlib.Path, command: str, release: str, toolchain: str, said: str) -> None:
     code, out = System(tmp_path, release, {"g++": "(none)"}).run(command, RALLYPOINT_TOOLCHAIN=toolchain)
     assert code != 0 and said in out and ("Downloading" in out) == (toolchain == "conda")
+
+
+def test_an_environment_stays_if_its_replacement_cannot_be_fetched(tmp_path: pathlib.Path) -> None:
+    record = tmp_path / "conda-env/conda-build/.fetched"
+    record.parent.mkdir(parents=True)
+    record.write_text("older versions")
+    code, out = System(tmp_path, UBUNTU_22, {}).run("deploy/conda-env", "true")
+    assert code == 1 and "micromamba was called" in out and record.read_text() == "older versions"
 
 
 @pytest.mark.parametrize("getconf", ["echo glibc 2.17", "false"])

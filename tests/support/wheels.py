@@ -13,7 +13,6 @@ def build_wheel(folder: pathlib.Path) -> pathlib.Path:
     source = folder / "repository" / "client" / "python"  # so that nothing is left in the work tree
     ignored = shutil.ignore_patterns("__pycache__", "build", "_lib", "*.egg-info")
     shutil.copytree(REPOSITORY / "client" / "python", source, ignore=ignored)
-    shutil.copytree(REPOSITORY / "deploy" / "conda", folder / "repository" / "deploy" / "conda")
     command = [
         sys.executable,
         "-m",

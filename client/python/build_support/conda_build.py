@@ -12,13 +12,11 @@ from pathlib import Path
 _HEADER_PACKAGES = ("cli11", "fmt", "libboost-headers", "spdlog")
 
 
-def find_environment(build: Path) -> Path | None:
-    """Returns the prefix of the environment, or None for another kind of build."""
+def read_setting(build: Path, name: str) -> str:
+    """Returns a variable of CMake's cache, or an empty text if the folder has none."""
     cache = build / "CMakeCache.txt"
-    found = (
-        re.search(r"(?m)^RALLY_CONDA_BUILD:\w+=(.+)$", cache.read_text(errors="replace")) if cache.is_file() else None
-    )
-    return Path(found[1]) if found else None
+    text = cache.read_text(errors="replace") if cache.is_file() else ""
+    return "".join(re.findall(rf"(?m)^{name}:\w+=(.*)$", text))
 
 
 def copy_licenses(prefix: Path, libraries: set[str], destination: Path) -> None:

@@ -52,11 +52,22 @@ def _announce(text: str) -> None:
         print(f"\n{text}", file=terminal)
 
 
+def _is_original(package: Path) -> bool:
+    """pip before 21.3 builds in a copy of only this package. The copy has the times of the original's files."""
+    original = package / "setup.py"
+    return os.path.isfile(original) and original.stat().st_mtime_ns == (PACKAGE / "setup.py").stat().st_mtime_ns
+
+
 def _find_sources() -> Path:
-    for root in (PACKAGE / _SDIST_FOLDER, PACKAGE.parent.parent):
-        if (root / "deploy" / "conda").is_dir():
+    typed_in = Path(os.environ.get("PWD", "."))
+    checkouts = [root for root in (typed_in, *typed_in.parents) if _is_original(root / "client" / "python")]
+    for root in (PACKAGE / _SDIST_FOLDER, PACKAGE.parent.parent, *checkouts):
+        if (root / "client" / "c" / "rallypoint_c.h").exists():
             return root
-    _fail("its C++ sources are missing; install it from a whole checkout, an sdist or a wheel")
+    _fail(
+        "its C++ sources are missing; install it from a whole checkout, an sdist or a wheel, "
+        "and run a pip before 21.3 inside the checkout"
+    )
 
 
 def copy_sources(sdist: Path) -> None:
@@ -190,7 +201,8 @@ def _install_conda_build(build: Path, prefix: Path, destination: Path) -> None:
     shutil.copytree(build / "client-libraries", destination / "client-libraries")
     server = destination / _SERVER
     subprocess.run([prefix / "bin/strip", "--strip-unneeded", "-o", server, build / _SERVER], check=True)
-    if subprocess.call([_find_sources() / "deploy/conda/bundle-libraries", prefix, server, "server-libraries"]) != 0:
+    bundle = Path(conda_build.read_setting(build, "CMAKE_HOME_DIRECTORY"), "deploy/conda/bundle-libraries")
+    if subprocess.call(["bash", bundle, prefix, server, "server-libraries"]) != 0:
         _fail("the server's libraries could not be copied, as shown above")
     libraries = {path.name for path in (destination / "server-libraries").iterdir()}  # They include the client's.
     conda_build.copy_licenses(prefix, libraries, destination / "licenses")
@@ -205,8 +217,8 @@ def install_binaries(destination: Path) -> None:
     staged = destination.with_name(destination.name + ".new")
     shutil.rmtree(staged, ignore_errors=True)
     staged.mkdir(parents=True)
-    if prefix := conda_build.find_environment(build):
-        _install_conda_build(build, prefix, staged)
+    if prefix := conda_build.read_setting(build, "RALLY_CONDA_BUILD"):
+        _install_conda_build(build, Path(prefix), staged)
     else:
         _install_system_build(build, staged)
     shutil.rmtree(destination, ignore_errors=True)

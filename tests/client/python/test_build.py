@@ -77,6 +77,15 @@ def test_build_folder_of_a_moved_checkout_is_named(sdist: Path) -> None:
     assert "remove that folder" in read_refusal(sdist)
 
 
+def test_the_copy_of_an_old_pip_finds_its_own_checkout_and_no_other(tmp_path: Path) -> None:
+    copy = tmp_path / "copy"
+    shutil.copytree(REPOSITORY / "client/python", copy, ignore=shutil.ignore_patterns("build", "_lib", "*.egg-info"))
+    variables = {"PWD": str(REPOSITORY / "client"), "PATH": str(tmp_path)}
+    assert "PATH has no cmake" in read_refusal(copy, **variables)
+    (copy / "setup.py").touch()
+    assert "C++ sources are missing" in read_refusal(copy, **variables)
+
+
 def test_missing_sources_and_binaries_are_named(sdist: Path) -> None:
     shutil.rmtree(sdist / "cpp")
     assert "C++ sources are missing" in read_refusal(sdist)
