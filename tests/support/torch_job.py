@@ -70,9 +70,13 @@ class Job:
                    f"--rdzv_id={self.run_id}", "-r", "1", "-t", "1", "--log_dir", str(self.directory / f"agent{number}"),
                    *([f"--rdzv_conf={self.configuration}"] if self.configuration else []), *self.launcher,
                    str(TRAIN), "--until", str(self.stop_file), "--log-events", str(self.directory)]
+        variables = package_environment() if own else stock_backend_environment()
+        if not own and ":" in self.nodes:
+            # PyTorch 2.10 publishes the address of its shared store only in the first round, so a later node would wait for it.
+            variables["TORCH_DISABLE_SHARE_RDZV_TCP_STORE"] = "1"
         with open(self.directory / f"agent{number}.log", "wb") as log:
             agent = Process(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-                            env=dict(os.environ, OMP_NUM_THREADS="1", **(package_environment() if own else stock_backend_environment())))
+                            env=dict(os.environ, OMP_NUM_THREADS="1", **variables))
         self.agents.append(agent)
         return agent
 
