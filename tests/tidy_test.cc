@@ -424,6 +424,15 @@ TEST(Tidy, OnlyTheTableOfRulesNamesAClusterVersion) {
   }
 }
 
+/// For a cleared field, release_x() returns null with protobuf 3.21, but an empty message with protobuf 35.
+/// Members that pass it on would store different rows.
+TEST(Tidy, NoFieldOfAMessageIsSetFromAPointer) {
+  for (const auto& [path, lines] : files()) {
+    if (!is_source(path) || path.starts_with("tests/")) continue;
+    for (const std::string& line : lines) EXPECT_EQ(line.find("set_allocated_"), std::string::npos) << path << ": " << line;
+  }
+}
+
 TEST(Tidy, TextsNameNobodysMachine) {
   Findings findings;
   for (const auto& [path, lines] : files())

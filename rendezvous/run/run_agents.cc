@@ -208,8 +208,10 @@ void RunAgents::promote_challenger(NodeRecord& record) {
   if (!record.row.has_challenger()) return;
   const v1::Node challenger = record.row.challenger();
   roster_.edit(record, [&](v1::Member& row) {
-    row.set_allocated_facts(row.release_challenger_facts());
-    row.set_allocated_traits(row.release_challenger_traits());
+    row.clear_facts();
+    row.clear_traits();
+    if (row.has_challenger_facts()) *row.mutable_facts() = row.challenger_facts();
+    if (row.has_challenger_traits()) *row.mutable_traits() = row.challenger_traits();
     row.set_agrees_on_saves(row.challenger_agrees_on_saves() && row_.state() != v1::CLOSED);
     clear_challenge(row);
   });
