@@ -1,5 +1,6 @@
 // Package failover measures what clients see when the leader of three members fails.
-// tests/bench/README.md has the method.
+// A client puts through the followers without waiting for answers. The time without writes is the longest gap
+// between acknowledgements.
 package failover
 
 import (
