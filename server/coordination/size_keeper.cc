@@ -111,6 +111,7 @@ void SizeKeeper::on_elected(NodeId former, Instant now) {
   for (auto& [member, contact] : contacts_)
     if (member != former || now - contact.last > election_timeouts(kGoneElectionTimeouts - 2))
       contact = {now, false};
+  elected_at_ = now;
   removal_planned_at_.reset();
   too_large_since_.reset();
   wanted_ = 0;
@@ -147,8 +148,9 @@ bool SizeKeeper::is_gone(NodeId member, Instant now) const {
 
 bool SizeKeeper::is_silent(NodeId member, Instant now) const {
   const auto contact = contacts_.find(member);
-  return member != self_ &&
-         (contact == contacts_.end() || now - contact->second.last >= election_timeouts(2));
+  // Followers send each other nothing, so a new leader may never have heard a healthy member.
+  const Instant last = contact == contacts_.end() ? elected_at_ : contact->second.last;
+  return member != self_ && now - last >= election_timeouts(2);
 }
 
 /// A replacement changes the number of members for a while. That must not change the size, also if the own

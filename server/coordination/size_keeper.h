@@ -104,6 +104,7 @@ class SizeKeeper {
   unsigned own_size_ = 0;
   unsigned wanted_ = 0;  ///< the size that this leader keeps; 0 = none, or it must be chosen anew
   std::map<NodeId, Contact> contacts_;
+  Instant elected_at_;
   std::map<uint64_t, Applicant> applicants_;  ///< by process
   std::map<uint64_t, std::string> refusals_;
   std::optional<Instant> removal_planned_at_;

@@ -50,6 +50,14 @@ class WantedSizeTest : public testing::Test {
   uint64_t processes_ = 0;
 };
 
+TEST(SizeKeeperContacts, ANewLeaderWaitsForAMemberThatItHasNeverHeard) {
+  SizeKeeper keeper(NodeId(2), Duration::seconds(1));
+  const Instant elected = Instant{} + Duration::seconds(100);
+  keeper.on_elected(NodeId(1), elected);
+  EXPECT_FALSE(keeper.is_silent(NodeId(3), elected + Duration::seconds(1)));
+  EXPECT_TRUE(keeper.is_silent(NodeId(3), elected + Duration::seconds(2)));
+}
+
 TEST_F(WantedSizeTest, TheLastByNameGoAndNumbersCountAsNumbers) {
   found({1, 2, 9, 10, 11});
   lead(11);
