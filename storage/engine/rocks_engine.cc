@@ -27,6 +27,7 @@
 #include "storage/engine/rocks_scan.h"
 #include "storage/engine/rocks_tuning.h"
 #include "storage/engine/rocks_version.h"
+#include "storage/engine/rocks_write_stall.h"
 
 // Debian's RocksDB computes the checksums of large values in software. The linker sends its calls here (CMakeLists.txt).
 extern "C" uint32_t __wrap__ZN7rocksdb6crc32c6ExtendEjPKcm(uint32_t before, const char* data, size_t size) {
@@ -152,7 +153,8 @@ Result<std::shared_ptr<Engine>> RocksEngine::open_read_only(const std::string& d
 Status RocksEngine::link_files(const std::string& folder) {
   rocksdb::Checkpoint* made = nullptr;
   RALLY_RETURN_IF_ERROR(from_rocks(rocksdb::Checkpoint::Create(db_.get(), &made), directory_));
-  return from_rocks(std::unique_ptr<rocksdb::Checkpoint>(made)->CreateCheckpoint(folder), directory_);
+  const std::unique_ptr<rocksdb::Checkpoint> checkpoint(made);
+  return from_rocks(run_despite_stall(*db_, [&] { return checkpoint->CreateCheckpoint(folder); }), directory_);
 }
 
 Status RocksEngine::note_damage(Status status) const {
@@ -232,7 +234,8 @@ Status RocksEngine::write_rows(rocksdb::WriteBatch& rocks) {
     options.no_slowdown = false;
   }
   // A batch that takes a second or more, or one that must wait for a slow disk to take what came before.
-  return note_damage(from_rocks(with_yields([&] { return db_->Write(options, &rocks); }), directory_));
+  const auto write = [&] { return db_->Write(options, &rocks); };
+  return note_damage(from_rocks(with_yields([&] { return run_despite_stall(*db_, write); }), directory_));
 }
 
 std::unique_ptr<EngineView> RocksEngine::snapshot() const {
@@ -252,7 +255,7 @@ Status RocksEngine::start_flush() {
 
 Status RocksEngine::flush() {
   for (;; std::this_thread::sleep_for(kEnginePoll)) {
-    const rocksdb::Status status = db_->Flush(rocksdb::FlushOptions());
+    const rocksdb::Status status = run_despite_stall(*db_, [&] { return db_->Flush(rocksdb::FlushOptions()); });
     RALLY_RETURN_IF_ERROR(from_rocks(guard_->failure(), directory_));
     if (classify(status) != RocksError::kTransient) return from_rocks(status, directory_);
   }
@@ -304,13 +307,11 @@ Status RocksEngine::compact_all(double moved_share, const std::function<bool()>&
   options.blob_garbage_collection_age_cutoff = moved_share;
   if (is_cancelled()) return defragment_cancelled();
   const DiskBudget before = guard_->budget();
-  std::future<rocksdb::Status> compacted =
-      std::async(std::launch::async, [&] { return compact_in_pieces(*db_, options, before.room(DiskUse::kEssential) / kPiecesPerFreeSpace); });
+  const auto compact = [&] { return compact_in_pieces(*db_, options, before.room(DiskUse::kEssential) / kPiecesPerFreeSpace); };
+  std::future<rocksdb::Status> compacted = std::async(std::launch::async, [&] { return run_despite_stall(*db_, compact); });
   do {
     if (!is_cancelled()) continue;
-    db_->DisableManualCompaction();
-    compacted.wait();
-    db_->EnableManualCompaction();
+    cancel_manual_compaction(*db_, compacted);
     (void)delete_unused_files(*db_);
     return defragment_cancelled();
   } while (compacted.wait_for(kEnginePoll) != std::future_status::ready);

@@ -148,6 +148,10 @@ void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
 }
 
 void RocksReclaimer::flush() {
+  // A flush waits behind a stopped write, which may need this thread to pause the compactions.
+  using Properties = rocksdb::DB::Properties;
+  if (property(Properties::kActualDelayedWriteRate) != 0 || property(Properties::kIsWriteStopped) != 0)
+    return;
   rocksdb::FlushOptions options;
   options.allow_write_stall = true;  // This thread must not wait for a compaction that may have no room.
   db_.Flush(options).PermitUncheckedError();  // The next write reports it.
