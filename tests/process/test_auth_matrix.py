@@ -127,7 +127,7 @@ def test_the_matrix_has_every_rpc_and_route(make_cluster: Any) -> None:
     assert [route for route in routes if not any(f"{path}/".startswith(f"{route}/") for path in paths)] == []
 
 
-@pytest.mark.parametrize("is_full", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("is_full", [False, pytest.param(True, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
 @pytest.mark.slow
 def test_every_cell_agrees_with_the_model(make_cluster: Any, figure: Any, is_full: bool) -> None:
     """The full run has every cell in four situations. The short one has each request once for each caller."""

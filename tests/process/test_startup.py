@@ -12,7 +12,7 @@ import time
 
 import pytest
 
-from cluster import UNKNOWN_OUTCOME, free_ports, is_static, request, wait_for
+from cluster import UNKNOWN_OUTCOME, free_ports, is_static, request, slowness, wait_for
 from load import KeyWriter
 
 
@@ -393,7 +393,9 @@ def test_a_saved_snapshot_leaves_the_log_its_room(make_cluster, small_disk, bina
 
 @pytest.mark.slow
 def test_a_member_with_a_full_disk_does_not_stop_the_others(make_cluster, small_disk, only_own):
-    cluster = make_cluster(3, start=False)
+    # ThreadSanitizer stops a process for seconds to read its symbols. Beside a silent member, the refusal of a write would be right.
+    options = ["--election-timeout=4000"] if slowness() > 1 else []
+    cluster = make_cluster(3, *options, start=False)
     victim = cluster.nodes[0]
     disk = small_disk(512)
     victim.data_dir = disk / "data"
