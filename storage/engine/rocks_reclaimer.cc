@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <future>
 #include <string>
 #include <utility>
 #include <vector>
@@ -167,7 +168,14 @@ void RocksReclaimer::pause_compactions_without_room() {
                           : lacked_room;
   if (pauses == is_paused) return;
   // The option takes effect even if the disk has no room for the file that records it.
-  db_.SetOptions({{"disable_auto_compactions", pauses ? "true" : "false"}}).PermitUncheckedError();
+  const auto set_paused = [this](bool paused) {
+    db_.SetOptions({{"disable_auto_compactions", paused ? "true" : "false"}}).PermitUncheckedError();
+  };
+  // The end of a pause stops writes if level 0 is full, and RocksDB 7.8 may queue this call behind such a
+  // write. If the compaction has no room again, only another pause lets both go on.
+  const auto changed = std::async(std::launch::async, set_paused, pauses);
+  while (changed.wait_for(std::chrono::milliseconds(kReclaimPollMsMin)) != std::future_status::ready)
+    if (!pauses && guard_.take_lack_of_room()) set_paused(true);
   paused_polls_ = db_.GetOptions().disable_auto_compactions ? 1 : 0;
 }
 

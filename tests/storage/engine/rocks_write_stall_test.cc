@@ -1,7 +1,9 @@
 // A test cannot time the race in RocksDB. A pool without threads has its effect: no compaction starts.
 #include <gtest/gtest.h>
+#include <pthread.h>
 #include <rocksdb/env.h>
 
+#include <array>
 #include <atomic>
 #include <chrono>
 #include <filesystem>
@@ -15,6 +17,21 @@
 namespace rallypoint::storage {
 namespace {
 
+bool is_reclaimer_thread() {
+  std::array<char, 16> name{};
+  pthread_getname_np(pthread_self(), name.data(), name.size());
+  return std::string_view(name.data()) == "rocksdb:reclaim";
+}
+
+/// Occupies the threads that flush until `end` is ready.
+void hold_flushes_until(const std::shared_future<void>& end) {
+  using End = std::shared_future<void>;
+  rocksdb::Env& pools = *rocksdb::Env::Default();
+  const auto wait = [](void* copy) { std::unique_ptr<End>(static_cast<End*>(copy))->wait(); };
+  for (int thread = 0; thread < pools.GetBackgroundThreads(rocksdb::Env::HIGH); ++thread)
+    pools.Schedule(wait, std::make_unique<End>(end).release(), rocksdb::Env::HIGH);
+}
+
 class WriteStall : public testing::Test {
  protected:
   static constexpr int kTablesThatStopFlushes = 39, kTablesThatStopWrites = 60;
@@ -22,7 +39,10 @@ class WriteStall : public testing::Test {
   WriteStall() {
     RALLY_CHECK(mkdtemp(directory_.data()) != nullptr);
     RocksOptions options;
-    options.measure_disk = [this] { return is_disk_full_ ? DiskBudget{100 << 20, 0} : DiskBudget(); };
+    options.measure_disk = [this] {
+      // If the reclaimer saw the full disk, its pauses would take a minute.
+      return is_disk_full_ && !is_reclaimer_thread() ? DiskBudget{100 << 20, 0} : DiskBudget();
+    };
     engine_ = std::move(RocksEngine::open(directory_, options)).value();
   }
   ~WriteStall() override {
@@ -73,6 +93,24 @@ TEST_F(WriteStall, WritesGoOn) {
 TEST_F(WriteStall, WritesGoOnIfNoCompactionHasRoom) {
   is_disk_full_ = true;
   expect_end_without_compactions([&] { write_tables(kTablesThatStopWrites + 2); });
+}
+
+TEST_F(WriteStall, WritesGoOnIfCompactionsResumeWithoutRoomWhileAWriteWaits) {
+  is_disk_full_ = true;
+  write_tables(kTablesThatStopWrites + 2);
+  std::promise<void> resumed;
+  hold_flushes_until(resumed.get_future().share());
+  const auto written = std::async(std::launch::async, [&] {
+    for (int memtable = 0; memtable < 10; ++memtable) {
+      write_row();
+      EXPECT_EQ(engine_->start_flush(), Status::ok());
+    }
+  });
+  // The pause of the compactions ends meanwhile.
+  EXPECT_EQ(written.wait_for(std::chrono::seconds(11)), std::future_status::timeout);
+  resumed.set_value();
+  EXPECT_EQ(written.wait_for(std::chrono::minutes(1)), std::future_status::ready);
+  is_disk_full_ = false;
 }
 
 // A checkpoint cannot be tested like this: RocksDB would leave it to the job in the pool to wake it.
