@@ -4,6 +4,7 @@
 #include <chrono>
 #include <utility>
 
+#include "server/obs/logging.h"
 #include "server/system/private_files.h"
 #include "server/threads/background_pacer.h"
 #include "storage/etcd_api/rpc.pb.h"
