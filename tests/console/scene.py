@@ -148,7 +148,8 @@ def main() -> None:
         member = cluster.nodes[0]
         address = Proxy(member.client_port, files=options.files).url if options.files else member.client_url
         print(f"The console is at {address}/console/. Ctrl-C ends it.", flush=True)
-        Scene(member, is_for_people=True).play()
+        scene = Scene(member, is_for_people=True)  # The connections of the agents end with this object.
+        scene.play()
         signal.pause()
 
 
