@@ -174,7 +174,7 @@ endblock()
 
 # By default, each process that has threads would sleep for a second at its end.
 rally_part(tsan "  the unit tests with threads, and the process tests, under ThreadSanitizer" PRESET tsan TARGETS ${threaded_programs} NEEDS clang
-  ENV "TSAN_OPTIONS=atexit_sleep_ms=0:suppressions='${top}/tests/tsan_suppressions.txt'")
+  ENV RALLY_SIM_SCALE=20 "TSAN_OPTIONS=atexit_sleep_ms=0:suppressions='${top}/tests/tsan_suppressions.txt'")
 unit_checks(tsan- extra "" ${threaded_programs})
 rally_check(tsan extra 2000 ENV RALLYPOINT_THREADS=8 ${sanitized_processes})
 
