@@ -18,6 +18,7 @@ from v3 import V3, V3Error, encode
 
 MakeCluster = Callable[..., Cluster]
 MIB = 1 << 20
+SPARE_FILE_BYTES = 8 * MIB
 LARGE = "x" * 500_000
 
 
@@ -63,6 +64,15 @@ class Disks:
         with open(self.path(node, "other"), "ab", buffering=0) as other, contextlib.suppress(OSError):
             while self.free_bytes(node) > left:
                 other.write(bytes(MIB))
+
+    def fill_to_spare_file(self, node: Node) -> bool:
+        """Returns whether that file is gone. A member may free other space first, and then needs another call."""
+        spare = self.path(node, "state/.spare")
+        if self.free_bytes(node) > SPARE_FILE_BYTES and spare.exists():
+            node.pause()  # Otherwise it would defragment while the disk is filled.
+            self.fill(node, left=SPARE_FILE_BYTES)
+            node.resume()
+        return not spare.exists()
 
     def put_until_refused(self, put: Callable[[int], object]) -> int:
         with pytest.raises(V3Error, match=r"etcdserver: mvcc: database space exceeded \(code 8"):
@@ -141,9 +151,7 @@ def test_a_delete_that_would_fill_the_disks_is_made_in_parts(disks: Disks) -> No
         V3(node).post("/maintenance/defragment", timeout=60)
         wait_for("a short log", lambda node=node: disks.log_bytes(node) < 10 * MIB, 60)
     for node in disks.nodes:
-        node.pause()  # Otherwise it would defragment while the disk is filled.
-        disks.fill(node, left=8 * MIB)
-        node.resume()
+        wait_for(f"{node} deletes its spare file", lambda node=node: disks.fill_to_spare_file(node), 30)
         node.wait_logged("deleted the spare file")
     first.wait_logged("the alarm NOSPACE is raised")
     cli = Cli(disks.cluster.binary, first.client_url)
