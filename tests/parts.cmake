@@ -28,8 +28,12 @@ if(process_jobs GREATER 16)  # Each job holds blocks of ports, and all share one
 endif()
 
 function(unit_checks prefix tier left_out)  # The further arguments are the programs.
+  set(cost 30)
+  if(part MATCHES "^(tsan|sanitized)$")
+    set(cost 600)
+  endif()
   foreach(program IN LISTS ARGN)
-    rally_check(${prefix}${program} ${tier} 30 COMMAND ${programs}/${program} --gtest_filter=-Http2Abuse.*:${left_out})
+    rally_check(${prefix}${program} ${tier} ${cost} COMMAND ${programs}/${program} --gtest_filter=-Http2Abuse.*:${left_out})
   endforeach()
   # These measure memory, so they get a process of their own.
   rally_check(${prefix}memory_test ${tier} 5 COMMAND ${programs}/server_test --gtest_filter=Http2Abuse.*)
