@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <chrono>
-#include <future>
 #include <string>
 #include <utility>
 #include <vector>
@@ -149,7 +148,7 @@ void RocksReclaimer::flush_if_due(EarlyFlush& rule) {
 }
 
 void RocksReclaimer::flush() {
-  // A flush waits behind a stopped write, which may need this thread to pause the compactions.
+  // A flush waits behind a delayed write, which may need this thread to pause the compactions.
   using Properties = rocksdb::DB::Properties;
   if (property(Properties::kActualDelayedWriteRate) != 0 || property(Properties::kIsWriteStopped) != 0)
     return;
@@ -166,16 +165,11 @@ void RocksReclaimer::pause_compactions_without_room() {
   const bool pauses = is_paused
                           ? ++paused_polls_ < (guard_.budget().is_short() ? kPausedPollsMax : kPausedPollsMin)
                           : lacked_room;
-  if (pauses == is_paused) return;
+  // Before 9.11, a flush that began before the pause slows the writes down again when it ends.
+  const bool must_repeat = pauses && property(rocksdb::DB::Properties::kActualDelayedWriteRate) != 0;
+  if (pauses == is_paused && !must_repeat) return;
   // The option takes effect even if the disk has no room for the file that records it.
-  const auto set_paused = [this](bool paused) {
-    db_.SetOptions({{"disable_auto_compactions", paused ? "true" : "false"}}).PermitUncheckedError();
-  };
-  // The end of a pause stops writes if level 0 is full, and RocksDB 7.8 may queue this call behind such a
-  // write. If the compaction has no room again, only another pause lets both go on.
-  const auto changed = std::async(std::launch::async, set_paused, pauses);
-  while (changed.wait_for(std::chrono::milliseconds(kReclaimPollMsMin)) != std::future_status::ready)
-    if (!pauses && guard_.take_lack_of_room()) set_paused(true);
+  db_.SetOptions({{"disable_auto_compactions", pauses ? "true" : "false"}}).PermitUncheckedError();
   paused_polls_ = db_.GetOptions().disable_auto_compactions ? 1 : 0;
 }
 

@@ -39,6 +39,8 @@ constexpr uint64_t kSyncedPieceBytes = 256 << 10;
 
 /// A compaction takes a few tables, so that the reserve of a small disk suffices for their copies.
 constexpr uint64_t kTablesPerCompaction = 4;
+/// RocksDB has no value that turns a limit on tables off. Its own options for bulk loads use this one.
+constexpr int kUnreachedTableCount = 1 << 30;
 
 /// Appends RocksDB's warnings to the file LOG, and drops those that the disk does not take. RocksDB's own
 /// logger fails an assertion when it writes again after an error, and Debian's static library has assertions.
@@ -147,7 +149,10 @@ rocksdb::Options make_options(const std::string& directory, const RocksOptions& 
   // A table of references to large values is tiny, so a burst makes many of them. Filters keep their reads
   // cheap.
   rocks.level0_slowdown_writes_trigger = 40;
-  rocks.level0_stop_writes_trigger = 60;
+  // Writes slow down with each further table, as far as 16 KB/s. They never stop for a compaction, because
+  // it may have no room, and the call that pauses compactions would wait behind the stopped write.
+  rocks.level0_stop_writes_trigger = kUnreachedTableCount;
+  rocks.hard_pending_compaction_bytes_limit = 0;
   // Each new table has meta rows and the newest history, so it overlaps all of level 1. That level is small,
   // and the history has tables of its own there, which move down without being written again.
   rocks.max_bytes_for_level_base = std::min<uint64_t>(8 * options.memtable_bytes, kTableBytesMax);

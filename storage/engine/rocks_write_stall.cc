@@ -14,14 +14,14 @@ bool is_being_compacted(const rocksdb::LevelMetaData& level) {
   return std::ranges::any_of(level.files, &rocksdb::SstFileMetaData::being_compacted);
 }
 
-/// It also tries while compactions are paused for lack of room. The pause wakes no stopped write, but the end
-/// of a failed compaction does.
 void compact_if_overlooked(rocksdb::DB& db) {
+  const rocksdb::Options options = db.GetOptions();
+  if (options.disable_auto_compactions) return;  // During a pause, no call waits for a compaction.
   rocksdb::ColumnFamilyMetaData files;
   db.GetColumnFamilyMetaData(&files);
   const auto& newest_first = files.levels[0].files;
   // A flush already waits if its table would slow the writes down.
-  if (std::ssize(newest_first) + 1 < db.GetOptions().level0_slowdown_writes_trigger) return;
+  if (std::ssize(newest_first) + 1 < options.level0_slowdown_writes_trigger) return;
   if (std::ranges::any_of(files.levels, is_being_compacted)) return;
   // The waiting call reports damage. After another error, the next check tries again.
   compact_tables(db, {newest_first.back().name}, /*level=*/1).PermitUncheckedError();

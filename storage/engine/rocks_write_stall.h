@@ -1,6 +1,6 @@
 // Before 8.7, RocksDB can overlook a compaction until its set of tables changes again. While level 0 is full,
-// writes and flushes wait for that compaction, so they would wait for ever. A leader would still send
-// heartbeats. The reclaimer's thread cannot help, because some of its calls wait behind a stopped write.
+// flushes would wait for that compaction for ever, and writes for minutes. A leader would still send
+// heartbeats. The reclaimer's thread cannot help, because some of its calls wait behind a delayed write.
 #pragma once
 
 #include <rocksdb/db.h>

@@ -249,7 +249,7 @@ TEST_F(RocksFiles, WritesGoOnWhileNoCompactionHasRoom) {
   options.measure_disk = [] { return DiskBudget{100 << 20, 0}; };
   for (int start = 0; start < 2; ++start) {
     const auto engine = std::move(RocksEngine::open(directory_, options)).value();
-    for (int table = 0; table < (start == 0 ? 65 : 1); ++table) {  // RocksDB stops writes at 60.
+    for (int table = 0; table < (start == 0 ? 65 : 1); ++table) {  // A flush waits from 39 on.
       WriteBatch batch;
       batch.put("key", std::to_string(table));
       ASSERT_EQ(engine->write(batch), Status::ok());

@@ -13,6 +13,9 @@
 
 #include "raft/base/check.h"
 #include "storage/engine/rocks_engine.h"
+#include "storage/engine/rocks_open.h"
+#include "storage/engine/rocks_reclaimer.h"
+#include "storage/engine/rocks_tuning.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -32,14 +35,30 @@ void hold_flushes_until(const std::shared_future<void>& end) {
     pools.Schedule(wait, std::make_unique<End>(end).release(), rocksdb::Env::HIGH);
 }
 
+/// Holds one flush after it has read the options.
+struct HeldFlush final : rocksdb::EventListener {
+  void OnFlushBegin(rocksdb::DB* /*db*/, const rocksdb::FlushJobInfo& /*flush*/) override {
+    if (!must_hold.exchange(false)) return;
+    held.set_value();
+    released.get_future().wait();
+  }
+
+  std::atomic<bool> must_hold = false;
+  std::promise<void> held, released;
+};
+
 class WriteStall : public testing::Test {
  protected:
-  static constexpr int kTablesThatStopFlushes = 39, kTablesThatStopWrites = 60;
+  static constexpr int kTablesThatStopFlushes = 39, kManyTables = 62;
 
   WriteStall() {
     RALLY_CHECK(mkdtemp(directory_.data()) != nullptr);
     RocksOptions options;
     options.measure_disk = [this] {
+      if (is_reclaimer_thread() && must_hold_reclaimer_.exchange(false)) {
+        reclaimer_held_.set_value();
+        reclaimer_released_.get_future().wait();
+      }
       // If the reclaimer saw the full disk, its pauses would take a minute.
       return is_disk_full_ && !is_reclaimer_thread() ? DiskBudget{100 << 20, 0} : DiskBudget();
     };
@@ -82,22 +101,26 @@ class WriteStall : public testing::Test {
 
   std::string directory_ = std::filesystem::temp_directory_path() / "rallypoint-stall-XXXXXX";
   std::atomic<bool> is_disk_full_ = false;
+  std::atomic<bool> must_hold_reclaimer_ = false;
+  std::promise<void> reclaimer_held_, reclaimer_released_;
   std::unique_ptr<RocksEngine> engine_;
   int rows_ = 0;
 };
 
 TEST_F(WriteStall, WritesGoOn) {
-  expect_end_without_compactions([&] { write_tables(kTablesThatStopWrites + 2); });
-}
-
-TEST_F(WriteStall, WritesGoOnIfNoCompactionHasRoom) {
-  is_disk_full_ = true;
-  expect_end_without_compactions([&] { write_tables(kTablesThatStopWrites + 2); });
+  expect_end_without_compactions([&] {
+    write_tables(kManyTables);
+    // RocksDB has now slowed the writes down to 16 KB/s, at which this value would take four minutes.
+    WriteBatch batch;
+    batch.put("large", std::string(4 << 20, 'x'));
+    EXPECT_EQ(engine_->write(batch), Status::ok());
+    write_row();
+  });
 }
 
 TEST_F(WriteStall, WritesGoOnIfCompactionsResumeWithoutRoomWhileAWriteWaits) {
   is_disk_full_ = true;
-  write_tables(kTablesThatStopWrites + 2);
+  write_tables(kManyTables);
   std::promise<void> resumed;
   hold_flushes_until(resumed.get_future().share());
   const auto written = std::async(std::launch::async, [&] {
@@ -111,6 +134,51 @@ TEST_F(WriteStall, WritesGoOnIfCompactionsResumeWithoutRoomWhileAWriteWaits) {
   resumed.set_value();
   EXPECT_EQ(written.wait_for(std::chrono::minutes(1)), std::future_status::ready);
   is_disk_full_ = false;
+}
+
+// The reclaimer may itself wait behind a write.
+TEST_F(WriteStall, WritesGoOnIfCompactionsHaveNoRoomAndAreNotPaused) {
+  must_hold_reclaimer_ = true;
+  reclaimer_held_.get_future().wait();
+  is_disk_full_ = true;
+  const auto written = std::async(std::launch::async, [&] { write_tables(kManyTables); });
+  EXPECT_EQ(written.wait_for(std::chrono::minutes(1)), std::future_status::ready);
+  is_disk_full_ = false;
+  reclaimer_released_.set_value();
+}
+
+TEST_F(WriteStall, AFlushFromBeforeAPauseLeavesNoDelay) {
+  const std::string directory = directory_ + "/own";
+  RocksFileGuard guard(directory, [] { return DiskBudget{100 << 20, 0}; });
+  rocksdb::Options options = make_options(directory, {}, guard);
+  const auto flush = std::make_shared<HeldFlush>();
+  options.listeners.push_back(flush);
+  std::unique_ptr<rocksdb::DB> db;
+  ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
+  const auto write_table = [&] {
+    rocksdb::FlushOptions despite_stall;
+    despite_stall.allow_write_stall = true;
+    // RocksDB would move a table of one row without needing room.
+    EXPECT_TRUE(db->Put({}, "a", "value").ok() && db->Put({}, "b", "value").ok());
+    EXPECT_TRUE(db->Flush(despite_stall).ok());
+  };
+  const auto is_delayed = [&] {
+    uint64_t rate = 0;
+    return db->GetIntProperty(rocksdb::DB::Properties::kActualDelayedWriteRate, &rate) && rate != 0;
+  };
+  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table();
+  ASSERT_TRUE(is_delayed());
+
+  flush->must_hold = true;
+  const auto flushed = std::async(std::launch::async, write_table);
+  flush->held.get_future().wait();
+  const RocksFlushTimer timer;
+  const RocksReclaimer reclaimer(*db, guard, timer);
+  while (is_delayed()) std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  flush->released.set_value();
+  flushed.wait();
+  for (; is_delayed(); std::this_thread::sleep_for(std::chrono::milliseconds(5)))
+    ASSERT_TRUE(db->GetOptions().disable_auto_compactions) << "The delay has lasted for the whole pause.";
 }
 
 // A checkpoint cannot be tested like this: RocksDB would leave it to the job in the pool to wake it.
