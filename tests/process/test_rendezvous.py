@@ -62,6 +62,8 @@ def test_a_killed_agent_is_known_to_all_and_its_name_keeps_its_rank(cluster, sta
     for agent in agents:
         agent.news.clear()  # If one came late, the others have heard of the end of a smaller round.
     rank = agents[2].rounds[-1][2]
+    # Between two calls it has no connection that could break, and only the longer silence limit applies.
+    wait_for("it watches its round", lambda: agents[2].open_call == "watch", 15)
     began = time.monotonic()
     agents[2].die()
     others = [agent for agent in agents if agent is not agents[2]]

@@ -21,13 +21,17 @@ def call(port, method, timeout=10.0, **body):
     """One request of rallypoint.v1.Rendezvous. OSError, HTTPException = ask another member."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
     try:
-        return exchange(connection, method, body)
+        send(connection, method, body)
+        return receive(connection)
     finally:
         connection.close()
 
 
-def exchange(connection, method, body):
+def send(connection, method, body):
     connection.request("POST", "/rallypoint/v1/rendezvous/" + method, body=json.dumps(body))
+
+
+def receive(connection):
     answer = connection.getresponse()
     text = answer.read()
     if answer.status == 200:
@@ -49,6 +53,7 @@ class Agent(threading.Thread):
         self.refused = None
         self.stopped = False
         self.connection = None
+        self.open_call = None          # the method that it has sent and waits for
 
     # what a test looks at
     def number(self):
@@ -71,13 +76,18 @@ class Agent(threading.Thread):
             node = self.nodes[self.at % len(self.nodes)]
             self.connection = http.client.HTTPConnection("127.0.0.1", node.client_port, timeout=600)
             try:
-                return exchange(self.connection, method, {"run": self.run_id, **body})
+                send(self.connection, method, {"run": self.run_id, **body})
+                if self.stopped:  # die() may have come before there was a socket to reset.
+                    break
+                self.open_call = method
+                return receive(self.connection)
             except (OSError, http.client.HTTPException, ValueError):
                 if self.stopped:
                     break
                 self.at += 1
                 time.sleep(0.05)
             finally:
+                self.open_call = None
                 self.connection.close()
         raise Refused(0, "stopped")
 
