@@ -46,13 +46,13 @@ class TestCase(unittest.TestCase):
     pass
 TEXT
 
-export TORCHELASTIC_ETCD_BINARY_PATH=$binary OMP_NUM_THREADS=1 PYTHONPATH=$stub
+export TORCHELASTIC_ETCD_BINARY_PATH=$binary OMP_NUM_THREADS=1 PYTHONPATH=$stub:$here/tests/conformance
 failed=0
 # timeout --foreground: a plain one would take the server down with the first file that is slow.
 run() {  # run FOLDER FILE SECONDS ARGS...
   local folder=$1 file=$2 seconds=$3 log status=0; shift 3
   log=$(mktemp)
-  (cd "$tree/test/distributed/$folder" && timeout --foreground "$seconds" $python -m pytest -q -p no:cacheprovider "$@" "$file") >"$log" 2>&1 || status=$?
+  (cd "$tree/test/distributed/$folder" && timeout --foreground "$seconds" $python -m pytest -q -p no:cacheprovider -p pytorch_servers "$@" "$file") >"$log" 2>&1 || status=$?
   if [ $status -eq 0 ]; then echo "ok      $file: $(tail -n 1 "$log")"
   else failed=$((failed + 1)); echo "FAILED  $file (status $status): $(tail -n 1 "$log")"; grep -E '^(FAILED|ERROR|E  )' "$log" | head -n 20 | sed 's/^/        /'; fi
   rm -f "$log"
@@ -66,10 +66,10 @@ for part in "${parts[@]}"; do
       run elastic/rendezvous etcd_rendezvous_backend_test.py 120 ;;
     agent) run elastic/agent/server/test local_elastic_agent_test.py 1500 -k etcd ;;
     launcher) run launcher api_test.py 600 ;;
-    store) PYTHONPATH=$stub:$here/tests/conformance:$here/tests/support run . test_store.py 300 -p pytorch_store -k TCPStore ;;
+    store) PYTHONPATH=$PYTHONPATH:$here/tests/support run . test_store.py 300 -p pytorch_store -k TCPStore ;;
     plug-in)
       export RALLYPOINT_C_LIBRARY=${RALLYPOINT_C_LIBRARY:-$(dirname "$binary")/librallypoint_c.so}
-      PYTHONPATH=$stub:$here/tests/conformance:$here/client/python run elastic/agent/server/test local_elastic_agent_test.py 1500 -p pytorch_plug_in -k etcd_v2 ;;
+      PYTHONPATH=$PYTHONPATH:$here/client/python run elastic/agent/server/test local_elastic_agent_test.py 1500 -p pytorch_plug_in -k etcd_v2 ;;
     *) echo "pytorch_suite.sh: no part '$part' (rendezvous store agent launcher plug-in)" >&2; exit 2 ;;
   esac
 done
