@@ -9,6 +9,7 @@ __attribute__((constructor)) static void ignore_configuration(void) {
 #include <stdio.h>
 #ifndef __GLIBC__
 // musl has glibc's types, but lacks the following functions.
+#include <setjmp.h>
 #include <stdarg.h>
 #include <stdlib.h>
 #include <string.h>
@@ -51,6 +52,10 @@ int __fprintf_chk(FILE* file, int level, const char* format, ...) {
   const int size = vfprintf(file, format, arguments);
   va_end(arguments);
   return size;
+}
+// On Arm, OpenSSL leaves its handler of SIGILL this way if a probe finds that an instruction is missing.
+_Noreturn void __longjmp_chk(sigjmp_buf target, int value) {
+  siglongjmp(target, value);
 }
 FILE* fopen64(const char* path, const char* mode) {
   return fopen(path, mode);
