@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <future>
 #include <string>
 #include <utility>
 #include <vector>
@@ -166,10 +167,19 @@ void RocksReclaimer::pause_compactions_without_room() {
                           ? ++paused_polls_ < (guard_.budget().is_short() ? kPausedPollsMax : kPausedPollsMin)
                           : lacked_room;
   // Before 9.11, a flush that began before the pause slows the writes down again when it ends.
-  const bool must_repeat = pauses && property(rocksdb::DB::Properties::kActualDelayedWriteRate) != 0;
-  if (pauses == is_paused && !must_repeat) return;
+  const auto must_repeat = [&] {
+    return pauses && property(rocksdb::DB::Properties::kActualDelayedWriteRate) != 0;
+  };
+  if (pauses == is_paused && !must_repeat()) return;
   // The option takes effect even if the disk has no room for the file that records it.
-  db_.SetOptions({{"disable_auto_compactions", pauses ? "true" : "false"}}).PermitUncheckedError();
+  const auto set_paused = [this](bool paused) {
+    db_.SetOptions({{"disable_auto_compactions", paused ? "true" : "false"}}).PermitUncheckedError();
+  };
+  // RocksDB 7.8 applies the option at once, but may then queue the call behind a write that is delayed for
+  // minutes. If the compaction has no room, only another pause ends that delay.
+  const auto changed = std::async(std::launch::async, set_paused, pauses);
+  while (changed.wait_for(std::chrono::milliseconds(kReclaimPollMsMin)) != std::future_status::ready)
+    if (must_repeat() || (!pauses && guard_.take_lack_of_room())) set_paused(true);
   paused_polls_ = db_.GetOptions().disable_auto_compactions ? 1 : 0;
 }
 

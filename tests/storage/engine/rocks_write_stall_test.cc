@@ -35,6 +35,19 @@ void hold_flushes_until(const std::shared_future<void>& end) {
     pools.Schedule(wait, std::make_unique<End>(end).release(), rocksdb::Env::HIGH);
 }
 
+void write_table(rocksdb::DB& db) {
+  rocksdb::FlushOptions despite_stall;
+  despite_stall.allow_write_stall = true;
+  // RocksDB would move a table of one row without needing room.
+  EXPECT_TRUE(db.Put({}, "a", "value").ok() && db.Put({}, "b", "value").ok());
+  EXPECT_TRUE(db.Flush(despite_stall).ok());
+}
+
+bool is_delayed(rocksdb::DB& db) {
+  uint64_t rate = 0;
+  return db.GetIntProperty(rocksdb::DB::Properties::kActualDelayedWriteRate, &rate) && rate != 0;
+}
+
 /// Holds one flush after it has read the options.
 struct HeldFlush final : rocksdb::EventListener {
   void OnFlushBegin(rocksdb::DB* /*db*/, const rocksdb::FlushJobInfo& /*flush*/) override {
@@ -155,30 +168,52 @@ TEST_F(WriteStall, AFlushFromBeforeAPauseLeavesNoDelay) {
   options.listeners.push_back(flush);
   std::unique_ptr<rocksdb::DB> db;
   ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
-  const auto write_table = [&] {
-    rocksdb::FlushOptions despite_stall;
-    despite_stall.allow_write_stall = true;
-    // RocksDB would move a table of one row without needing room.
-    EXPECT_TRUE(db->Put({}, "a", "value").ok() && db->Put({}, "b", "value").ok());
-    EXPECT_TRUE(db->Flush(despite_stall).ok());
-  };
-  const auto is_delayed = [&] {
-    uint64_t rate = 0;
-    return db->GetIntProperty(rocksdb::DB::Properties::kActualDelayedWriteRate, &rate) && rate != 0;
-  };
-  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table();
-  ASSERT_TRUE(is_delayed());
+  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
+  ASSERT_TRUE(is_delayed(*db));
 
   flush->must_hold = true;
-  const auto flushed = std::async(std::launch::async, write_table);
+  const auto flushed = std::async(std::launch::async, [&] { write_table(*db); });
   flush->held.get_future().wait();
   const RocksFlushTimer timer;
   const RocksReclaimer reclaimer(*db, guard, timer);
-  while (is_delayed()) std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  while (is_delayed(*db)) std::this_thread::sleep_for(std::chrono::milliseconds(5));
   flush->released.set_value();
   flushed.wait();
-  for (; is_delayed(); std::this_thread::sleep_for(std::chrono::milliseconds(5)))
+  for (; is_delayed(*db); std::this_thread::sleep_for(std::chrono::milliseconds(5)))
     ASSERT_TRUE(db->GetOptions().disable_auto_compactions) << "The delay has lasted for the whole pause.";
+}
+
+TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
+  const std::string directory = directory_ + "/own";
+  RocksFileGuard guard(directory, [] {
+    return is_reclaimer_thread() ? DiskBudget() : DiskBudget{100 << 20, 0};
+  });
+  rocksdb::Options options = make_options(directory, {}, guard);
+  options.delayed_write_rate = 16 << 10;  // At this lowest rate, each large value takes two minutes.
+  options.write_buffer_size = 1 << 20;
+  options.max_write_buffer_number = 2;
+  std::unique_ptr<rocksdb::DB> db;
+  ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
+  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
+  const RocksFlushTimer timer;
+  const RocksReclaimer reclaimer(*db, guard, timer);
+  while (is_delayed(*db)) std::this_thread::sleep_for(std::chrono::milliseconds(5));
+
+  // Full memtables keep these writes in RocksDB's queue until the pause has ended.
+  std::promise<void> resumed;
+  hold_flushes_until(resumed.get_future().share());
+  const auto write = [&] { return db->Put({}, "large", std::string(2 << 20, 'x')).ok(); };
+  std::array<std::future<bool>, 16> writes;
+  for (auto& written : writes) written = std::async(std::launch::async, write);
+  using Clock = std::chrono::steady_clock;
+  auto deadline = Clock::now() + std::chrono::seconds(30);
+  while (db->GetOptions().disable_auto_compactions && Clock::now() < deadline)
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  resumed.set_value();
+  deadline = Clock::now() + std::chrono::minutes(1);
+  for (auto& written : writes) EXPECT_EQ(written.wait_until(deadline), std::future_status::ready);
+  db->SetOptions({{"disable_auto_compactions", "true"}}).PermitUncheckedError();  // This ends a failed test.
+  for (auto& written : writes) EXPECT_TRUE(written.get());
 }
 
 // A checkpoint cannot be tested like this: RocksDB would leave it to the job in the pool to wake it.
