@@ -163,23 +163,35 @@ void RocksReclaimer::flush() {
 void RocksReclaimer::pause_compactions_without_room() {
   const bool lacked_room = guard_.take_lack_of_room();
   const bool is_paused = paused_polls_ != 0;
-  const bool pauses = is_paused
-                          ? ++paused_polls_ < (guard_.budget().is_short() ? kPausedPollsMax : kPausedPollsMin)
+  bool pauses = is_paused ? ++paused_polls_ < (guard_.budget().is_short() ? kPausedPollsMax : kPausedPollsMin)
                           : lacked_room;
   // Before 9.11, a flush that began before the pause slows the writes down again when it ends.
   const auto must_repeat = [&] {
     return pauses && property(rocksdb::DB::Properties::kActualDelayedWriteRate) != 0;
   };
   if (pauses == is_paused && !must_repeat()) return;
-  // The option takes effect even if the disk has no room for the file that records it.
-  const auto set_paused = [this](bool paused) {
-    db_.SetOptions({{"disable_auto_compactions", paused ? "true" : "false"}}).PermitUncheckedError();
-  };
   // RocksDB 7.8 applies the option at once, but may then queue the call behind a write that is delayed for
-  // minutes. If the compaction has no room, only another pause ends that delay.
-  const auto changed = std::async(std::launch::async, set_paused, pauses);
-  while (changed.wait_for(std::chrono::milliseconds(kReclaimPollMsMin)) != std::future_status::ready)
-    if (must_repeat() || (!pauses && guard_.take_lack_of_room())) set_paused(true);
+  // minutes. If the compaction has no room, only another pause ends that delay, and it may be queued too.
+  std::vector<std::future<void>> calls;
+  const auto start_call = [&] {
+    calls.push_back(std::async(std::launch::async, [this, value = pauses ? "true" : "false"] {
+      // The option takes effect even if the disk has no room for the file that records it.
+      db_.SetOptions({{"disable_auto_compactions", value}}).PermitUncheckedError();
+    }));
+  };
+  start_call();
+  while (!calls.empty()) {
+    // The time doubles, because a slow disk makes calls wait too, and each one holds up the writes.
+    const std::chrono::milliseconds time(kReclaimPollMsMin << (calls.size() - 1));
+    if (calls.back().wait_for(time) == std::future_status::ready) {
+      calls.pop_back();
+    } else if (!pauses && guard_.take_lack_of_room()) {
+      pauses = true;
+      start_call();
+    } else if (must_repeat()) {
+      start_call();
+    }
+  }
   paused_polls_ = db_.GetOptions().disable_auto_compactions ? 1 : 0;
 }
 

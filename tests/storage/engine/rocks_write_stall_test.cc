@@ -20,6 +20,8 @@
 namespace rallypoint::storage {
 namespace {
 
+using Clock = std::chrono::steady_clock;
+
 bool is_reclaimer_thread() {
   std::array<char, 16> name{};
   pthread_getname_np(pthread_self(), name.data(), name.size());
@@ -35,8 +37,9 @@ void hold_flushes_until(const std::shared_future<void>& end) {
     pools.Schedule(wait, std::make_unique<End>(end).release(), rocksdb::Env::HIGH);
 }
 
-void write_table(rocksdb::DB& db) {
+void write_table(rocksdb::DB& db, bool waits = true) {
   rocksdb::FlushOptions despite_stall;
+  despite_stall.wait = waits;
   despite_stall.allow_write_stall = true;
   // RocksDB would move a table of one row without needing room.
   EXPECT_TRUE(db.Put({}, "a", "value").ok() && db.Put({}, "b", "value").ok());
@@ -47,6 +50,33 @@ bool is_delayed(rocksdb::DB& db) {
   uint64_t rate = 0;
   return db.GetIntProperty(rocksdb::DB::Properties::kActualDelayedWriteRate, &rate) && rate != 0;
 }
+
+void wait_for_pause(rocksdb::DB& db, bool is_paused) {
+  const auto deadline = Clock::now() + std::chrono::seconds(30);
+  while (db.GetOptions().disable_auto_compactions != is_paused && Clock::now() < deadline)
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+}
+
+/// They are many, because RocksDB wakes those that wait in any order.
+class LargeWrites {
+ public:
+  explicit LargeWrites(rocksdb::DB& db) : db_(db) {
+    const auto write = [&db] { return db.Put({}, "large", std::string(2 << 20, 'x')).ok(); };
+    for (auto& written : writes_) written = std::async(std::launch::async, write);
+  }
+
+  void expect_end() {
+    const auto deadline = Clock::now() + std::chrono::seconds(45);
+    for (auto& written : writes_) EXPECT_EQ(written.wait_until(deadline), std::future_status::ready);
+    db_.SetOptions({{"disable_auto_compactions", "true"}})
+        .PermitUncheckedError();  // This ends a failed test.
+    for (auto& written : writes_) EXPECT_TRUE(written.get());
+  }
+
+ private:
+  rocksdb::DB& db_;
+  std::array<std::future<bool>, 16> writes_;
+};
 
 /// Holds one flush after it has read the options.
 struct HeldFlush final : rocksdb::EventListener {
@@ -190,8 +220,10 @@ TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
   });
   rocksdb::Options options = make_options(directory, {}, guard);
   options.delayed_write_rate = 16 << 10;  // At this lowest rate, each large value takes two minutes.
-  options.write_buffer_size = 1 << 20;
+  options.write_buffer_size = 64 << 20;   // The large writes need no further flush.
   options.max_write_buffer_number = 2;
+  const auto flush = std::make_shared<HeldFlush>();
+  options.listeners.push_back(flush);
   std::unique_ptr<rocksdb::DB> db;
   ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
   for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
@@ -199,21 +231,52 @@ TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
   const RocksReclaimer reclaimer(*db, guard, timer);
   while (is_delayed(*db)) std::this_thread::sleep_for(std::chrono::milliseconds(5));
 
-  // Full memtables keep these writes in RocksDB's queue until the pause has ended.
+  // Two memtables that wait for their flushes keep these writes in RocksDB's queue until the pause has ended.
+  std::promise<void> resumed, ended;
+  hold_flushes_until(resumed.get_future().share());
+  for (int table = 0; table < 2; ++table) write_table(*db, /*waits=*/false);
+  LargeWrites writes(*db);
+  wait_for_pause(*db, false);
+  // The next pause is queued too. This flush begins before it, so its end delays the writes again.
+  flush->must_hold = true;
+  resumed.set_value();
+  flush->held.get_future().wait();
+  hold_flushes_until(ended.get_future().share());
+  wait_for_pause(*db, true);
+  flush->released.set_value();
+  writes.expect_end();
+  ended.set_value();
+}
+
+TEST_F(WriteStall, WritesGoOnIfAPauseWaitsBehindADelayedWrite) {
+  const std::string directory = directory_ + "/own";
+  RocksFileGuard guard(directory, [] { return DiskBudget{100 << 20, 0}; });
+  rocksdb::Options options = make_options(directory, {}, guard);
+  options.delayed_write_rate = 16 << 10;  // At this lowest rate, each large value takes two minutes.
+  options.write_buffer_size = 64 << 20;   // The large writes need no further flush.
+  options.max_write_buffer_number = 2;
+  const auto flush = std::make_shared<HeldFlush>();
+  options.listeners.push_back(flush);
+  std::unique_ptr<rocksdb::DB> db;
+  ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
+  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
+
+  // Two memtables that wait for their flushes keep these writes in RocksDB's queue, and the pause behind
+  // them.
+  flush->must_hold = true;
+  write_table(*db, /*waits=*/false);
+  flush->held.get_future().wait();
   std::promise<void> resumed;
   hold_flushes_until(resumed.get_future().share());
-  const auto write = [&] { return db->Put({}, "large", std::string(2 << 20, 'x')).ok(); };
-  std::array<std::future<bool>, 16> writes;
-  for (auto& written : writes) written = std::async(std::launch::async, write);
-  using Clock = std::chrono::steady_clock;
-  auto deadline = Clock::now() + std::chrono::seconds(30);
-  while (db->GetOptions().disable_auto_compactions && Clock::now() < deadline)
-    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  write_table(*db, /*waits=*/false);
+  LargeWrites writes(*db);
+  const RocksFlushTimer timer;
+  const RocksReclaimer reclaimer(*db, guard, timer);
+  wait_for_pause(*db, true);
+  // The first flush began before the pause, so its end delays the writes.
+  flush->released.set_value();
+  writes.expect_end();
   resumed.set_value();
-  deadline = Clock::now() + std::chrono::minutes(1);
-  for (auto& written : writes) EXPECT_EQ(written.wait_until(deadline), std::future_status::ready);
-  db->SetOptions({{"disable_auto_compactions", "true"}}).PermitUncheckedError();  // This ends a failed test.
-  for (auto& written : writes) EXPECT_TRUE(written.get());
 }
 
 // A checkpoint cannot be tested like this: RocksDB would leave it to the job in the pool to wake it.
