@@ -109,6 +109,7 @@ void Applier::apply() {
     replica_.established_in = replica_.soft.term;
   update_leader_timers();
 
+  observers_.view.publish_counts();  // As in etcd, a client finds its write in /metrics after the answer.
   observers_.requests.applied(effects, machine, replica_.now, replica_.position());
   for (; !effects.v3_events.empty(); effects.v3_events.pop_back()) yield_point();  // There may be millions.
   is_applying_ = false;

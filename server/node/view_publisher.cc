@@ -39,6 +39,23 @@ ViewRole view_role_of(const Replica& replica) {
                                                                                    : ViewRole::kFollower;
 }
 
+void add_counts(StoreView& store, StateMachine& machine) {
+  const mvcc::Keyspace& keyspace = machine.v3().keyspace();
+  const lease::Lessor& lessor = machine.v3().lessor();
+  store.revision = keyspace.revision();
+  store.compacted = std::max<int64_t>(keyspace.compacted(), 0);
+  store.keys = keyspace.keys();
+  store.leases = lessor.size();
+  store.puts = keyspace.counts().puts;
+  store.deletes = keyspace.counts().deletes;
+  store.ranges = keyspace.counts().ranges;
+  store.txns = keyspace.counts().txns;
+  store.leases_granted = lessor.counts().granted;
+  store.leases_revoked = lessor.counts().revoked;
+  store.leases_expired = lessor.counts().expired;
+  store.leases_renewed = lessor.counts().renewed;
+}
+
 }  // namespace
 
 ViewPublisher::ViewPublisher(const Replica& replica, const Requests& requests, const DigestChecker& digests,
@@ -122,6 +139,11 @@ void ViewPublisher::publish() {
     reported_.info = std::move(info);
   }
   publish_with_same_members();
+}
+
+void ViewPublisher::publish_counts() {
+  const std::lock_guard lock(mutex_);
+  add_counts(published_.store, *replica_.machine);
 }
 
 void ViewPublisher::publish_with_same_members() {
@@ -317,25 +339,13 @@ void ViewPublisher::add_traffic(ClusterView& view) const {
 void ViewPublisher::add_store(ClusterView& view) const {
   StateMachine& machine = *replica_.machine;
   const mvcc::Keyspace& keyspace = machine.v3().keyspace();
-  const lease::Lessor& lessor = machine.v3().lessor();
   const watch::WatchHub& hub = requests_.v3().hub();
-  view.store = {.revision = keyspace.revision(),
-                .compacted = std::max<int64_t>(keyspace.compacted(), 0),
-                .keys = keyspace.keys(),
-                .leases = lessor.size(),
-                .newest_bytes = keyspace.newest_bytes(),
-                .puts = keyspace.counts().puts,
-                .deletes = keyspace.counts().deletes,
-                .ranges = keyspace.counts().ranges,
-                .txns = keyspace.counts().txns,
-                .leases_granted = lessor.counts().granted,
-                .leases_revoked = lessor.counts().revoked,
-                .leases_expired = lessor.counts().expired,
-                .leases_renewed = lessor.counts().renewed,
+  view.store = {.newest_bytes = keyspace.newest_bytes(),
                 .watchers = hub.watchers(),
                 .slow_watchers = hub.slow_watchers(),
                 .watch_streams = hub.streams(),
                 .events = hub.events_sent()};
+  add_counts(view.store, machine);
   view.db_bytes = machine.engine()->bytes_used();
   view.db_bytes_in_use = static_cast<uint64_t>(keyspace.live_bytes());
   view.quota_bytes = requests_.v3().quota_bytes();

@@ -33,6 +33,9 @@ class ViewPublisher {
   void publish_if_due() {
     if (replica_.now - published_at_ >= kInterval) publish_with_same_members();
   }
+  /// Publishes only the revision and the counts of keys, leases and operations. That is cheap enough for each
+  /// batch.
+  void publish_counts();
   /// Shows health checks that the loop is making progress.
   void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
 

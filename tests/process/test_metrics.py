@@ -71,11 +71,20 @@ def test_what_was_done_is_counted_once(cluster):
     lease = node.grant(600)
     node.keep_alive(lease)
     assert value(leader, "grpc_server_handled_total", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="OK") == calls + 10
-    # The node shows itself twenty times a second.
-    wait_for("the keys", lambda: value(leader, "etcd_debugging_mvcc_keys_total") == 9, 5)
-    wait_for("the lease", lambda: value(leader, "etcd_debugging_lease_granted_total") == 1, 5)
+    assert value(leader, "etcd_debugging_mvcc_keys_total") == 9
+    assert value(leader, "etcd_debugging_lease_granted_total") == 1
     wait_for("a follower's counts", lambda: value(follower, "etcd_mvcc_put_total") == before["etcd_mvcc_put_total"] + 11, 5)
     assert value(follower, "etcd_mvcc_delete_total") == before["etcd_mvcc_delete_total"] + 1
+
+
+def test_a_write_is_counted_before_its_answer(cluster):
+    for member in (cluster.leader(), cluster.followers()[0]):
+        node = V3(member)
+        node.put("key", "first")
+        puts = value(member, "etcd_mvcc_put_total")
+        for number in range(1, 11):
+            node.put("key", str(number))
+            assert value(member, "etcd_mvcc_put_total") == puts + number
 
 
 def test_a_member_that_is_down_is_seen_in_the_others_figures(cluster):
