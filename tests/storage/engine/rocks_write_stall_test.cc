@@ -130,6 +130,21 @@ class WriteStall : public testing::Test {
     }
   }
 
+  /// Returns a database with so many tables that it delays writes.
+  static std::unique_ptr<rocksdb::DB> open_with_slowest_writes(const std::string& directory,
+                                                               RocksFileGuard& guard,
+                                                               const std::shared_ptr<HeldFlush>& flush) {
+    rocksdb::Options options = make_options(directory, {}, guard);
+    options.delayed_write_rate = 16 << 10;  // At this lowest rate, each large value takes two minutes.
+    options.write_buffer_size = 64 << 20;   // The large writes need no further flush.
+    options.max_write_buffer_number = 2;
+    options.listeners.push_back(flush);
+    std::unique_ptr<rocksdb::DB> db;
+    RALLY_CHECK(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
+    for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
+    return db;
+  }
+
   void expect_end_without_compactions(const std::function<void()>& work) {
     rocksdb::Env& pools = *rocksdb::Env::Default();
     const int threads = pools.GetBackgroundThreads(rocksdb::Env::LOW);
@@ -218,15 +233,8 @@ TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
   RocksFileGuard guard(directory, [] {
     return is_reclaimer_thread() ? DiskBudget() : DiskBudget{100 << 20, 0};
   });
-  rocksdb::Options options = make_options(directory, {}, guard);
-  options.delayed_write_rate = 16 << 10;  // At this lowest rate, each large value takes two minutes.
-  options.write_buffer_size = 64 << 20;   // The large writes need no further flush.
-  options.max_write_buffer_number = 2;
   const auto flush = std::make_shared<HeldFlush>();
-  options.listeners.push_back(flush);
-  std::unique_ptr<rocksdb::DB> db;
-  ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
-  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
+  const auto db = open_with_slowest_writes(directory, guard, flush);
   const RocksFlushTimer timer;
   const RocksReclaimer reclaimer(*db, guard, timer);
   while (is_delayed(*db)) std::this_thread::sleep_for(std::chrono::milliseconds(5));
@@ -251,15 +259,8 @@ TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
 TEST_F(WriteStall, WritesGoOnIfAPauseWaitsBehindADelayedWrite) {
   const std::string directory = directory_ + "/own";
   RocksFileGuard guard(directory, [] { return DiskBudget{100 << 20, 0}; });
-  rocksdb::Options options = make_options(directory, {}, guard);
-  options.delayed_write_rate = 16 << 10;  // At this lowest rate, each large value takes two minutes.
-  options.write_buffer_size = 64 << 20;   // The large writes need no further flush.
-  options.max_write_buffer_number = 2;
   const auto flush = std::make_shared<HeldFlush>();
-  options.listeners.push_back(flush);
-  std::unique_ptr<rocksdb::DB> db;
-  ASSERT_TRUE(open_rocks(options, directory, RocksAccess::kWrite, db).ok());
-  for (int table = 0; table <= kTablesThatStopFlushes; ++table) write_table(*db);
+  const auto db = open_with_slowest_writes(directory, guard, flush);
 
   // Two memtables that wait for their flushes keep these writes in RocksDB's queue, and the pause behind
   // them.
