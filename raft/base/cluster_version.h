@@ -26,9 +26,10 @@ enum class ClusterVersion : uint32_t {
   k5 = 5,  ///< quotas, limits on what is kept, verdicts, Lighthouses, backups in etcd's format
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
   k7 = 7,  ///< a member's --compat in its commands, full and damaged disks, holds, interrupted rounds
+  k8 = 8,  ///< runs that stay while they hold a round back, renewals that the leader answers
 };
 
-inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k7;
+inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k8;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 
@@ -44,6 +45,8 @@ inline constexpr ClusterVersion kLeaseOwners = ClusterVersion::k4;
 inline constexpr ClusterVersion kLeaseDeadlinesKept = ClusterVersion::k4;
 /// A lease records when it was granted, and to which address.
 inline constexpr ClusterVersion kLeaseOrigins = ClusterVersion::k5;
+/// A member that is not current has the leader answer the renewals of its clients.
+inline constexpr ClusterVersion kRelayedRenewals = ClusterVersion::k8;
 
 // Answers that are kept for retries
 /// They are kept per client, until it confirms them.
@@ -168,6 +171,8 @@ inline constexpr ClusterVersion kStragglerEvents = ClusterVersion::k5;
 inline constexpr ClusterVersion kLighthouses = ClusterVersion::k5;
 /// Agents count steps, and a job accounts for pauses and outages.
 inline constexpr ClusterVersion kCountedSteps = ClusterVersion::k6;
+/// A job and its run are not forgotten while the run must hold a later round back.
+inline constexpr ClusterVersion kKeptPromises = ClusterVersion::k8;
 
 // Worker stores
 /// There are cache patterns, and keys that end with the clients of a port.
@@ -206,7 +211,7 @@ inline constexpr ClusterVersion kEtcdMarker = ClusterVersion::k7;
 
 /// The newest version that is known to keep the rule of the same name in `since`.
 namespace until {
-inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k7;
+inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k8;
 }  // namespace until
 
 struct ReleaseVersion {

@@ -413,7 +413,7 @@ def established_connections():
     return counts
 
 
-NEWEST_VERSION = 7
+NEWEST_VERSION = 8
 
 
 def wait_for_newest_version(node):
