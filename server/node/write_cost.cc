@@ -41,7 +41,8 @@ WriteCost& WriteCost::operator+=(const WriteCost& other) {
 WriteCost WriteCosts::of_command(std::string_view bytes, const AppendedKeys& paid) const {
   const auto command = parsed_or_empty<pb::Command>(bytes);
   if (command.has_v3_write())
-    return of_v3(static_cast<V3WriteKind>(command.v3_write().kind()), command.v3_write().request());
+    return of_v3(static_cast<V3WriteKind>(command.v3_write().kind()), command.v3_write().request(),
+                 command.v3_write().idempotency_key());
   if (command.has_v2_write()) {
     const auto request = from_proto(command.v2_write());
     return request ? of_v2(*request) : WriteCost();
@@ -51,7 +52,8 @@ WriteCost WriteCosts::of_command(std::string_view bytes, const AppendedKeys& pai
     // A member's own writes report lost agents. Its store calls come from the clients of a TCPStore port.
     const bool is_own =
         auth::Caller{command.caller()} == auth::Caller::kMember && kind != rendezvous::Kind::kStoreCall;
-    return is_own ? WriteCost() : of_rally(kind, command.rally_write().request(), paid);
+    if (is_own) return {};
+    return of_rally(kind, command.rally_write().request(), command.rally_write().idempotency_key(), paid);
   }
   WriteCost cost;
   for (const int64_t id : command.lease_expiry().ids()) cost += of_lease(id);
@@ -59,8 +61,9 @@ WriteCost WriteCosts::of_command(std::string_view bytes, const AppendedKeys& pai
   return cost;
 }
 
-WriteCost WriteCosts::of_v3(V3WriteKind kind, std::string_view request) const {
-  WriteCost cost{.bytes = kRowCostBytes + request.size()};
+WriteCost WriteCosts::of_v3(V3WriteKind kind, std::string_view request,
+                            std::string_view idempotency_key) const {
+  WriteCost cost{.bytes = kRowCostBytes + request.size() + idempotency_key.size()};
   uint64_t visits = 0;
   switch (kind) {
     case V3WriteKind::kPut:
@@ -178,8 +181,8 @@ WriteCost WriteCosts::of_v2(const v2::WriteRequest& request) const {
 
 /// A worker store is cleared by one deleted range, and a job has a bounded number of rows.
 WriteCost WriteCosts::of_rally(rendezvous::Kind kind, std::string_view request,
-                               const AppendedKeys& paid) const {
-  WriteCost cost{.bytes = 3 * (kRowCostBytes + request.size()), .adds_rows = true};
+                               std::string_view idempotency_key, const AppendedKeys& paid) const {
+  WriteCost cost{.bytes = 3 * (kRowCostBytes + request.size()) + idempotency_key.size(), .adds_rows = true};
   if (kind == rendezvous::Kind::kStoreCall) {
     const auto call = parsed_or_empty<v1::StoreRequest>(request);
     if (call.operation() == v1::STORE_APPEND && call.keys_size() != 0) {

@@ -38,9 +38,11 @@ class WriteCosts {
 
   /// Of an encoded pb::Command.
   [[nodiscard]] WriteCost of_command(std::string_view bytes, const AppendedKeys& paid = {}) const;
-  [[nodiscard]] WriteCost of_v3(V3WriteKind kind, std::string_view request) const;
+  [[nodiscard]] WriteCost of_v3(V3WriteKind kind, std::string_view request,
+                                std::string_view idempotency_key = {}) const;
   [[nodiscard]] WriteCost of_v2(const v2::WriteRequest& request) const;
   [[nodiscard]] WriteCost of_rally(rendezvous::Kind kind, std::string_view request,
+                                   std::string_view idempotency_key = {},
                                    const AppendedKeys& paid = {}) const;
 
   /// Of an entry without commands, which ends the leases and v2 keys that are overdue at its time.
