@@ -401,8 +401,13 @@ std::optional<Job::Hang> Job::expire(const Moment& moment) {
   return Hang{row_.id(), worker.node(), reason, row_.round()};
 }
 
+bool Job::must_be_kept() const {
+  const Run* its_run = row_.ended_us() != 0 ? run() : nullptr;
+  return its_run != nullptr && its_run->must_be_kept();
+}
+
 int64_t Job::next_deadline() const {
-  int64_t next = row_.forgotten_us();
+  int64_t next = forget_deadline();
   const Run* run = diagnosed_run();
   for (const int64_t at : {run != nullptr ? inquiry_deadline(*run) : hang_deadline(), checkpoint_deadline(), barriers_.next_deadline()})
     if (at != 0 && (next == 0 || at < next)) next = at;

@@ -114,6 +114,10 @@ class Job {
   void expire_queued(const Moment& moment);
   /// Deletes its rows and wakes the calls that wait for them.
   void forget();
+  /// True if the job has ended, and Run::must_be_kept().
+  [[nodiscard]] bool must_be_kept() const;
+  /// When its keep_ms is over, in cluster time; 0 = it has not ended, or must be kept.
+  [[nodiscard]] int64_t forget_deadline() const { return must_be_kept() ? 0 : row_.forgotten_us(); }
 
   // ---- answers ----
   [[nodiscard]] const v1::Job& row() const { return row_; }

@@ -110,6 +110,8 @@ void JobBook::changed(Jobs::iterator it) {
   if (bytes != 0 && entry.bytes == 0) not_ended_.erase(id);
   if (bytes == 0 && entry.bytes != 0) not_ended_.insert(id);
   const SpaceUse before = entry.use();
+  kept_ -= std::exchange(entry.must_be_kept, entry.job->must_be_kept()) ? 1U : 0U;
+  kept_ += entry.must_be_kept ? 1U : 0U;
   ended_bytes_ += bytes - std::exchange(entry.bytes, bytes);
   open_bytes_ -= std::exchange(entry.open_bytes, bytes == 0 ? row_bytes(id) : 0);
   open_bytes_ += entry.open_bytes;
@@ -132,6 +134,7 @@ void JobBook::forget(Jobs::iterator it) {
   forgotten_.push_back(it->first);
   deadlines_.erase({it->second.deadline, it->first});
   ended_.erase({it->second.ended, it->first});
+  kept_ -= it->second.must_be_kept ? 1U : 0U;
   failed_.erase({it->second.failed, it->first});
   queued_.erase({it->second.queued, it->first});
   not_ended_.erase(it->first);
@@ -154,17 +157,17 @@ std::string_view JobBook::oldest_ended(int64_t SpaceUse::*amount, uint64_t total
 }
 
 JobBook::Jobs::iterator JobBook::next_to_forget(int64_t SpaceUse::*amount, uint64_t total) {
-  return jobs_.find(oldest_ended(amount, total, [](auto) { return true; }));
+  return jobs_.find(oldest_ended(amount, total, [this](std::string_view id) { return !jobs_.find(id)->second.must_be_kept; }));
 }
 
 void JobBook::forget_surplus() {
-  while (ended_.size() > limits_.ended_max) forget(next_to_forget(&SpaceUse::ended_jobs, ended_.size()));
+  while (count_forgettable() > limits_.ended_max) forget(next_to_forget(&SpaceUse::ended_jobs, count_forgettable()));
 }
 
 uint64_t JobBook::ended_bytes() const { return ended_bytes_ + (world_.runs == nullptr ? 0 : world_.runs->closed_bytes()); }
 
 bool JobBook::has_too_many_bytes(uint64_t freed) const {
-  return world_.version >= since::kRetentionLimits && ended_.size() > 1 && ended_bytes() - freed > limits_.ended_bytes_max;
+  return world_.version >= since::kRetentionLimits && count_forgettable() > 1 && ended_bytes() - freed > limits_.ended_bytes_max;
 }
 
 void JobBook::forget_slice() {
@@ -346,7 +349,7 @@ void JobBook::advance(const Moment& moment, Touched& touched) {
   world_.touched = &touched;
   while (!deadlines_.empty() && deadlines_.begin()->first <= moment.now.us) {
     const auto it = jobs_.find(deadlines_.begin()->second);
-    const int64_t forgotten = it->second.job->row().forgotten_us();
+    const int64_t forgotten = it->second.job->forget_deadline();
     if (forgotten != 0 && forgotten <= moment.now.us) {
       forget(it);
       continue;
@@ -396,7 +399,7 @@ Status JobBook::load(const storage::EngineView& view) {
   runs_without_job_.clear();
   if (version_ < since::kJobsOfAllRuns || world_.runs == nullptr) return Status::ok();
   for (const auto& [id, run] : world_.runs->runs())
-    if (!run.is_open && !jobs_.contains(id)) runs_without_job_.insert(id);
+    if (!run.is_open && !run.run->must_be_kept() && !jobs_.contains(id)) runs_without_job_.insert(id);
   return Status::ok();
 }
 
@@ -406,6 +409,7 @@ Status JobBook::read_rows(const storage::EngineView& view) {
   rows_.set_version(version_);
   deadlines_.clear();
   ended_.clear();
+  kept_ = 0;
   failed_.clear();
   queued_.clear();
   not_ended_.clear();

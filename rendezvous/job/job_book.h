@@ -19,6 +19,8 @@
 // An ended job is forgotten after keep_ms, or earlier, oldest first, when there are more than Limits::ended_max. From cluster
 // version 5 on the oldest also go while ended jobs and closed runs exceed Limits::ended_bytes_max, and queued jobs expire. An older
 // version can leave gigabytes of this work, so each entry does one slice of it, and next_deadline() is due until all is done.
+// From version 8 on, none of this forgets a job whose run must be kept (Run::must_be_kept()). Such a job does not count for
+// Limits::ended_max, so RunBook::kRunsMax bounds their number.
 //
 // Pure; owned by the state machine.
 #pragma once
@@ -117,10 +119,11 @@ class JobBook final : public Part {
     uint64_t bytes = 0;    ///< its part of ended_bytes_
     uint64_t open_bytes = 0;  ///< its part of open_bytes_
     v1::JobState state = v1::JOB_STATE_UNSPECIFIED;  ///< its part of counts_
+    bool must_be_kept = false;    ///< its part of kept_
     uint32_t counting_nodes = 0;  ///< its part of Job::World::counting_nodes
     [[nodiscard]] SpaceUse use() const {
       return {.bytes = static_cast<int64_t>(open_bytes), .jobs = open_bytes != 0 ? 1 : 0,
-              .ended_jobs = bytes != 0 ? 1 : 0, .ended_bytes = static_cast<int64_t>(bytes)};
+              .ended_jobs = bytes != 0 && !must_be_kept ? 1 : 0, .ended_bytes = static_cast<int64_t>(bytes)};
     }
   };
   using Jobs = std::map<std::string, Entry, std::less<>>;
@@ -147,7 +150,9 @@ class JobBook final : public Part {
   /// A client has changed it.
   void used(Jobs::iterator it, const Moment& moment);
   void forget(Jobs::iterator it);
-  /// There must be an ended job.
+  /// The number of ended jobs that a limit may forget.
+  [[nodiscard]] size_t count_forgettable() const { return ended_.size() - kept_; }
+  /// There must be such a job.
   Jobs::iterator next_to_forget(int64_t SpaceUse::*amount, uint64_t total);
   /// The oldest ended ones, while there are too many.
   void forget_surplus();
@@ -174,6 +179,7 @@ class JobBook final : public Part {
   ByTime failed_;                        ///< a part of ended_
   ByTime queued_;                        ///< by Job::queue_deadline()
   std::set<std::string_view> not_ended_;
+  size_t kept_ = 0;                      ///< the jobs in ended_ that must be kept
   uint64_t ended_bytes_ = 0;             ///< of jobs, without their runs
   uint64_t open_bytes_ = 0;
   std::array<size_t, v1::JobState_ARRAYSIZE> counts_{};

@@ -62,6 +62,20 @@ void Run::start_round_or_give_up() {
   agents_.forget_absent_nodes(/*also_never_seated=*/false);
 }
 
+void Run::drop_due_deadlines(Instant now) {
+  RALLY_CHECK(row_.state() == v1::CLOSED, "run", row_.id());
+  while (NodeRecord* record = roster_.first_due(now.us)) {
+    roster_.edit(*record, [&](v1::Member& row) {
+      if (row.hold_until_us() <= now.us) clear_hold(row);
+      row.clear_unhealthy();
+      row.clear_health_reason();
+      row.clear_health_until_us();
+      row.clear_excluded_until_us();
+    });
+    RALLY_CHECK(record->deadline == 0 || record->deadline > now.us, "run", row_.id());
+  }
+}
+
 // ---- Rows
 
 uint64_t Run::bytes() const {

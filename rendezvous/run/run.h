@@ -80,6 +80,8 @@ class Run {
   void end_refounded_round(const Moment& moment);
   /// Handles all deadlines up to the moment, in order.
   void expire(const Moment& moment);
+  /// In place of expire(), which can't process them: removes the due deadlines of a closed run from its rows.
+  void drop_due_deadlines(Instant now);
   /// Cluster time; 0 = none.
   [[nodiscard]] int64_t next_deadline() const { return deadlines_.next_deadline(); }
 
@@ -119,6 +121,12 @@ class Run {
   [[nodiscard]] const v1::Round* round() const { return round_.get(); }
   [[nodiscard]] const std::shared_ptr<const v1::Round>& shared_round() const { return round_.shared(); }
   [[nodiscard]] const Roster::Counts& counts() const { return roster_.counts(); }
+  /// True if neither the run nor its job may be forgotten, because a later launch must wait for it. Only a
+  /// hold binds a later launch: all other waits end when the run closes. The run wakes a node when this
+  /// changes.
+  [[nodiscard]] bool must_be_kept() const {
+    return context_.has(since::kKeptPromises) && roster_.counts().holding != 0;
+  }
   /// When an announced pause was last in force, as far as this process has seen. It serves answers only.
   [[nodiscard]] Instant last_promised() const { return agents_.last_promised(); }
   /// When the node's wait for a round times out; 0 = it has no timeout now.

@@ -193,7 +193,7 @@ void RunBook::index(Runs::value_type& named) {
 
 void RunBook::forget(std::string_view run, Touched& touched) {
   const auto it = runs_.find(run);
-  if (it == runs_.end() || it->second.run->row().state() != v1::CLOSED) return;
+  if (it == runs_.end() || it->second.run->row().state() != v1::CLOSED || it->second.run->must_be_kept()) return;
   settle_rows();
   it->second.run->erase_rows(rows_, digest_);
   touched.push_back(Run::row_key(run));
@@ -267,11 +267,16 @@ void RunBook::drop_due(const Moment& moment, Touched& touched) {
     if (deadline <= moment.now.us) due.emplace_back(id);
   for (const std::string& id : due) {
     auto& named = *runs_.find(id);
-    if (named.second.run->row().state() == v1::CLOSED) {
+    Run& run = *named.second.run;
+    if (run.row().state() != v1::CLOSED) {
+      (void)run.apply(request, moment);
+    } else if (run.must_be_kept()) {
+      run.drop_due_deadlines(moment.now);
+      touched.push_back(Run::row_key(id));
+    } else {
       forget(id, touched);
       continue;
     }
-    (void)named.second.run->apply(request, moment);
     changed(named);
   }
 }

@@ -31,7 +31,7 @@
 namespace rallypoint::rendezvous {
 
 /// True if a change between these versions need not read the rows of runs and jobs again, which would take seconds for a
-/// large state. Versions 3 to 7 have the same digests and keep the same things in memory.
+/// large state. Versions 3 to 8 have the same digests and keep the same things in memory.
 inline bool can_change_in_place(ClusterVersion from, ClusterVersion to) {
   return from != to && std::min(from, to) >= since::kStableRunRows && std::max(from, to) <= until::kStableRunRows;
 }
@@ -71,9 +71,10 @@ class RunBook final : public Part {
   void set_step_check(std::function<uint32_t(std::string_view run)> count) { world_.count_rounds_without_step = std::move(count); }
   /// See Run::hang().
   void hang(std::string_view run, uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment, Touched& touched);
-  /// Deletes a closed run with all its rows, because its job was forgotten. Does nothing if the run is open.
+  /// Deletes a closed run with all its rows, because its job was forgotten. Does nothing if the run is open or must be kept.
   void forget(std::string_view run, Touched& touched);
   /// In place of advance(), which can't process them: closes the runs that have a due deadline, and forgets closed ones.
+  /// One that must be kept loses only the due deadlines.
   void drop_due(const Moment& moment, Touched& touched);
 
   [[nodiscard]] const Run* find(std::string_view run) const;

@@ -3,6 +3,7 @@
 // Like a promise, a hold is a deadline in the row of a node. But the agent relies on it to keep a rank from
 // running twice. So it outlasts the loss of the agent and the closing of the run, and ends early only if the
 // workers are known to be gone. Cluster time is never faster than real time, so no election shortens it.
+// From cluster version 8 on, it also keeps the run from being forgotten (Run::must_be_kept()).
 //
 // It writes no field of v1::Run.
 //
