@@ -32,6 +32,7 @@
 #include "server/client_port/http_server.h"
 #include "server/client_port/reserved_ports.h"
 #include "server/startup/config_check.h"
+#include "server/startup/waiting_state.h"
 #include "server/recovery/etcdutl_import.h"
 #include "server/recovery/leave_out_command.h"
 #include "server/passwords/password_files.h"
@@ -192,9 +193,13 @@ Status run_node(const Options& options, storage::FileSystem& file_system, const 
                         {"threads", threads},
                         {"loops", shared ? "shared" : "separate"},
                         {"cores", usable_cores()}});
-  Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, supervisor.surroundings());
-  RALLY_RETURN_IF_ERROR(node.listen());
+  const NodeSurroundings surroundings = supervisor.surroundings();
+  const bool founds_alone = is_about_to_found_alone(surroundings.description, surroundings.advice);
+  Node node(options, file_system, std::move(*bootstrapped), shared ? &*shared : nullptr, surroundings);
+  // A cluster of one can do without its peer port. The next node warns of that.
+  if (Status status = node.listen(); !status.is_ok() && !(founds_alone && options.is_single_node())) return status;
   HttpServer http(options, node, shared ? &shared->executor() : nullptr);
+  if (founds_alone) http.hold_connections(kHoldClientsMax);
   RALLY_RETURN_IF_ERROR(http.listen(tls));
   RALLY_RETURN_IF_ERROR(tcpstore::listen(http, options));
   RootPasswordReset root_password;

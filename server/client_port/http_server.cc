@@ -1,5 +1,6 @@
 #include "server/client_port/http_server.h"
 
+#include <fcntl.h>
 #include <pthread.h>
 #include <sys/resource.h>
 
@@ -9,6 +10,7 @@
 #include <csignal>
 #include <future>
 #include <list>
+#include <map>
 
 #include "raft/base/descriptor_shares.h"
 #include "server/api/gate.h"
@@ -74,6 +76,7 @@ struct HttpServer::Parts {
   std::vector<std::unique_ptr<NetLoop>> loops;
   std::vector<std::unique_ptr<Listener>> listeners;  // all on loops[0]
   size_t http_listeners = 0;                         // The rest of the listeners are for TCPStore ports.
+  std::optional<std::chrono::steady_clock::time_point> held_until;  ///< see hold_connections()
   std::unique_ptr<Gate> gate;  // destroyed before the loops
   Status setup;                // of fill_tables(); listen() reports it
   std::list<Service> services;
@@ -120,17 +123,32 @@ struct HttpServer::Parts {
            std::ranges::any_of(options.listen_tcpstore_urls, is_other, &TcpStoreUrl::url);
   }
 
+  /// Like bind_url(). It also passes a held Unix socket on to the next server, as keep_listening() does for TCP.
+  Result<std::vector<tcp::acceptor>> bind(const Url& url, const char* option) {
+    static std::map<std::string, int> held_unix_sockets;
+    if (const auto held = held_unix_sockets.extract(url.to_string())) {
+      std::vector<tcp::acceptor> acceptors;
+      acceptors.emplace_back(loops.front()->context(), tcp::v4(), held.mapped());
+      return acceptors;
+    }
+    auto acceptors = bind_url(loops.front()->context(), url, option, !has_other_host_on_port_of(url));
+    if (acceptors.is_ok() && held_until && url.is_unix())
+      if (const int duplicate = ::fcntl(acceptors->front().native_handle(), F_DUPFD_CLOEXEC, 0); duplicate >= 0)
+        held_unix_sockets[url.to_string()] = duplicate;
+    return acceptors;
+  }
+
   Status listen(const Url& url, const char* option, Service service) {
     if (url.is_tls()) service.tls.context = service.kind == Service::Kind::kTcpStore ? tls.tcpstore : tls.clients;
     RALLY_CHECK(!url.is_tls() || service.tls.context != nullptr);
-    auto acceptors = bind_url(loops.front()->context(), url, option, !has_other_host_on_port_of(url));
+    auto acceptors = bind(url, option);
     if (!acceptors.is_ok()) return acceptors.status();
     const Service& kept = services.emplace_back(std::move(service));
     if (kept.kind != Service::Kind::kTcpStore) http_listeners += acceptors->size();
     // Only one thread can tell in which order the writes of a TCPStore port's clients arrive.
     NetLoop* const only_loop = kept.kind == Service::Kind::kTcpStore ? loops[services.size() % loops.size()].get() : nullptr;
     for (tcp::acceptor& acceptor : acceptors.value()) {
-      if (kept.kind == Service::Kind::kTcpStore && !url.is_unix()) keep_listening(acceptor);
+      if (!url.is_unix() && (kept.kind == Service::Kind::kTcpStore || (held_until && url.port != 0))) keep_listening(acceptor);
       listeners.push_back(std::make_unique<Listener>(
           std::move(acceptor), [this, only_loop]() -> asio::io_context& { return (only_loop != nullptr ? *only_loop : next()).context(); },
           [this, &kept](tcp::socket&& socket) { accepted(std::move(socket), kept); }));
@@ -233,6 +251,10 @@ HttpServer::~HttpServer() {
   parts_->listeners.clear();
 }
 
+void HttpServer::hold_connections(Duration time) {
+  parts_->held_until = std::chrono::steady_clock::now() + std::chrono::microseconds(time.us);
+}
+
 Status HttpServer::listen(const MemberTls& tls) {
   using Kind = Parts::Service::Kind;
   Parts& parts = *parts_;
@@ -252,7 +274,10 @@ void HttpServer::start() {
   RALLY_CHECK(parts.threads.empty());
   // A member without an identity closes its connections when it joins, and PyTorch's TCPStore client does not connect again.
   for (size_t i = 0; i < parts.listeners.size(); ++i)
-    parts.listeners[i]->start([&parts, i] { return i < parts.http_listeners || parts.backend.cluster_id() != 0; });
+    parts.listeners[i]->start([&parts, i] {
+      if (parts.held_until && std::chrono::steady_clock::now() < *parts.held_until) return false;
+      return i < parts.http_listeners || parts.backend.cluster_id() != 0;
+    });
   for (auto& loop : parts.loops) loop->start();
   if (parts.shared != nullptr) return;
   // Signals are for the main thread: a new thread inherits the mask of the one that makes it.

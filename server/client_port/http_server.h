@@ -41,6 +41,9 @@ class HttpServer {
   HttpServer(const Options& options, Backend& backend, const HttpLimits& limits, LoopExecutor* shared = nullptr);
   ~HttpServer();
 
+  /// Call it before listen(). For this time, connections wait in the kernel's queue. If this server ends
+  /// meanwhile, the next one of the process accepts them.
+  void hold_connections(Duration time);
   /// Binds all listen-client-urls; an error names the URL and what to do.
   Status listen(const MemberTls& tls = {});
   /// Call it after listen(). Connections to this TCPStore URL are served by what `make` makes of them, all on one net loop.

@@ -9,7 +9,8 @@
 // Founding. No peer knows a cluster, and all founders wait with the same plan. Then the first of them by name
 // draws the cluster's id, and the others take it from that one. Only one decides, so that no two ids are
 // drawn. If founders have restored data, it must be the same, and only these decide and vote. Founders with
-// empty directories then join.
+// empty directories then join. If the cluster may have grown beyond the founders, they first wait for a call
+// from its other members. A lone founder must assume that if other machines can reach its peer port.
 //
 // Restoring. If a process has --restore-from or restored data, no empty cluster is founded. The first founder
 // by name waits for the wanted size, and chooses the one process that restores its file

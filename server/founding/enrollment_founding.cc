@@ -5,6 +5,9 @@
 
 #include "raft/base/cluster_id.h"
 #include "raft/base/server_bug.h"
+#include "raft/base/url_text.h"
+#include "server/config/cluster_options.h"
+#include "server/config/embedded.h"
 #include "server/coordination/cluster_info.h"
 #include "server/founding/backup_choice.h"
 #include "server/founding/enrollment.h"
@@ -26,6 +29,15 @@ raft::Membership unbound_voters(pb::ClusterInfo info) {
   for (const auto& member : info.members()) raft::put_in(membership.voters, {NodeId(member.id()), {}});
   membership.context = encode(info);
   return membership;
+}
+
+/// True if a member that its options name alone can have had peers. No embedded cluster grows.
+bool may_have_had_peers(const Options& options) {
+  const auto is_remote = [](const Url& url) { return !url_text::is_local(url.to_string()); };
+  const auto is_open = [&](const Url& url) { return is_remote(url) || is_wildcard(url); };
+  const bool is_reachable = std::ranges::any_of(options.listen_peer_urls, is_open) &&
+                            std::ranges::any_of(options.initial_advertise_peer_urls, is_remote);
+  return options.allow_join || (is_reachable && !is_embedded(options));
 }
 
 bool has_restored(const ClusterAnswer* answer) {
@@ -245,7 +257,7 @@ std::optional<Decision> Enrollment::choose_data(const Survey& survey, const Agre
   }
   // The options stay while the cluster grows, so there may be members that they do not name.
   const bool may_have_grown = founders().size() < std::max<size_t>(wanted_, listed_.size()) ||
-                              (listed_.size() == 1 && options_.allow_join);
+                              (listed_.size() == 1 && may_have_had_peers(options_));
   if ((restores || may_have_grown) && waited(now) < kWaitForCallers)
     return await_founders(" a moment for members of an earlier cluster");
   if (!restores) return std::nullopt;

@@ -1,5 +1,6 @@
 // Lifecycle is the one state machine that says who a data directory is. It never decides that from the
-// options alone, unless they name no peer. It asks the others, before the ports open and while they are open.
+// options alone, unless no other machine can be its peer. It asks the others, before the ports open and while
+// they are open. If it knows none, it waits a moment for their call, and its clients wait too.
 //
 //      an empty or a restored directory
 //                    |

@@ -28,6 +28,11 @@ pb::Identity identity_while_waiting(const pb::Identity& stored, const LifecycleT
 
 }  // namespace
 
+bool is_about_to_found_alone(const pb::ClusterAnswer& description, const Advice& advice) {
+  return advice.reason == Reason::kAwaitsFounders && description.plan().founders_size() == 1 &&
+         description.plan().founds_empty();
+}
+
 WaitingState::WaitingState(LifecycleContext& context, const pb::Identity& file, EtcdFolder etcd,
                            std::optional<pb::WayBack> way_back, std::optional<Hold> hold, Instant now)
     : context_(context),

@@ -14,6 +14,14 @@ namespace rallypoint::server {
 /// Where the node without data lies if the directory has other data.
 inline constexpr const char* kWaitingDirectory = "/waiting-member";
 
+/// A lone founder accepts no client for this time at most. It then has a cluster, or says why it waits.
+inline constexpr Duration kHoldClientsMax{kWaitForCallers.us + Duration::millis(500).us};
+
+/// True if the process founds an empty cluster alone, unless a cluster calls it within kWaitForCallers.
+/// Either way its next node can serve, so its clients should wait for that one. It takes what the Lifecycle
+/// reports.
+bool is_about_to_found_alone(const pb::ClusterAnswer& description, const Advice& advice);
+
 class WaitingState {
  public:
   /// `file` is the identity on the disk. It may be empty, restored, or that of the held data.

@@ -110,6 +110,27 @@ def test_a_lone_founder_yields_to_its_cluster_unless_it_was_used(make_cluster: M
     assert V3(first.wait_healthy(60)).get("k") == "real"
 
 
+@pytest.mark.alone  # The founder waits only briefly for a call from its peers.
+def test_a_lone_founder_that_others_can_reach_holds_its_clients(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, start=False)
+    first = cluster.nodes[0]
+    # The member takes this address for one that other machines reach, but it leads to loopback.
+    first.peer_url = f"http://127.1:{first.peer_port}"
+    first.more_arguments = [f"--initial-cluster={first.name}={first.peer_url}"]
+    first.start().wait_logged("the ports are open")
+    V3(first).put("k", "real")
+    assert first.log_tail(99).count("the ports are open") == 2, "it has founded without a wait"
+    for _ in range(2):
+        node = cluster.prepare_node()
+        cli = Cli(cluster.binary, first.client_url)
+        wait_for("the addition", lambda: cli("member", "add", node.name, f"--peer-urls={node.peer_url}")[0] == 0, 30)
+        node.start().wait_healthy(60)
+    wipe(first)
+    first.start().wait_logged("the ports are open")
+    assert V3(first).get("k") == "real"
+    assert "this member founds a cluster" not in first.log_tail(99)
+
+
 def test_an_empty_cluster_beside_earlier_backups_warns(make_cluster: MakeCluster, tmp_path: Path) -> None:
     warning = "has backups of an earlier one"
     node = make_cluster(1, f"--backup-dir={tmp_path}").nodes[0]

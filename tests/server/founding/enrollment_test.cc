@@ -4,7 +4,9 @@
 #include <gmock/gmock.h>
 
 #include "raft/base/known_texts.h"
+#include "server/config/embedded.h"
 #include "server/coordination/cluster_info.h"
+#include "server/startup/waiting_state.h"
 
 namespace rallypoint::server {
 namespace {
@@ -67,6 +69,49 @@ TEST_F(EnrollmentTest, OnlyTheFirstFounderByNameDrawsTheId) {
   EXPECT_EQ(decision.kind, EnrollmentKind::kFound);
   EXPECT_EQ(decision.cluster_id, 0xD1CEU);
   EXPECT_EQ(decision.membership, enrollment_->expected_founding()->membership);
+}
+
+class LoneFounder : public EnrollmentTest {
+ protected:
+  void start_alone(const std::string& listened, const std::string& advertised) {
+    start("a", {"--initial-cluster=a=" + advertised, "--initial-advertise-peer-urls=" + advertised,
+                "--listen-peer-urls=" + listened});
+  }
+  bool holds_clients() {
+    const Enrollment::Decision decision = decide({});
+    pb::ClusterAnswer description;
+    *description.mutable_plan() = enrollment_->plan();
+    return is_about_to_found_alone(description, {decision.text, decision.reason});
+  }
+};
+
+TEST_F(LoneFounder, WaitsForACallIfOtherMachinesCanReachIt) {
+  for (const char* listened : {"http://0.0.0.0:2380", "http://[::]:2380", "http://192.0.2.1:2380"}) {
+    start_alone(listened, url_of("a"));
+    EXPECT_TRUE(holds_clients()) << listened;
+    EXPECT_EQ(enrollment_->decide({}, Instant() + kWaitForCallers).kind, EnrollmentKind::kFound);
+  }
+}
+
+TEST_F(LoneFounder, JoinsTheClusterThatCallsIt) {
+  start_alone("http://0.0.0.0:2380", url_of("a"));
+  enrollment_->add_caller(url_of("b"));
+  EXPECT_EQ(decide({member("b", 7, {"a", "b", "c"})}).kind, EnrollmentKind::kJoin);
+}
+
+TEST_F(LoneFounder, FoundsAtOnceOnLoopbackOrEmbedded) {
+  start_alone("http://127.0.0.1:2380", url_of("a"));
+  EXPECT_EQ(decide({}).kind, EnrollmentKind::kFound);
+  start_alone("http://0.0.0.0:2380", "http://localhost:2380");
+  EXPECT_EQ(decide({}).kind, EnrollmentKind::kFound);
+  start_alone("http://0.0.0.0:2380", url_of("a"));
+  options_.initial_cluster_token = kEmbeddedToken;
+  EXPECT_EQ(decide({}).kind, EnrollmentKind::kFound);
+}
+
+TEST_F(LoneFounder, OneOfSeveralFoundersHoldsNoClients) {
+  start("a");
+  EXPECT_FALSE(holds_clients());
 }
 
 // `rallypoint status` of release 0.3.0 searches these words.
