@@ -69,6 +69,11 @@ func parseOptions(arguments []string) (parsed options, err error) {
 	if parsed.Cluster.DiskBytes, err = parseDiskSize(*diskSize); err != nil {
 		return parsed, err
 	}
+	if parsed.Cluster.DiskBytes != 0 {
+		parsed.SkipService = "with --disk-size, the disks of all members fill up"
+	} else if parsed.Cluster.OldBinary != "" {
+		parsed.SkipService = "older releases do not send clients away"
+	}
 	parsed.Duration = time.Duration(*minutes * float64(time.Minute))
 	if parsed.Faults, err = selectNames("--faults", *faults, faultNames(), namesOutsideAll()...); err != nil {
 		return parsed, err

@@ -32,6 +32,19 @@ type Fault struct {
 	Start, End time.Duration
 	Kind       string
 	Detail     string
+	// Steady is nil for a fault that keeps changing, or that no server can hide from its clients.
+	Steady *Steady `json:",omitempty"`
+}
+
+// Steady is the part of a fault in which it does not change.
+type Steady struct {
+	From, To time.Duration
+	// Sick has the hosts of the members that the fault harms.
+	Sick []int
+	// Cut has pairs of further hosts that do not reach each other.
+	Cut [][2]int
+	// Aftermath is how long the members may stay sick after the fault.
+	Aftermath time.Duration
 }
 
 // Refounding is a fault in which an operator has replaced the cluster with another one.
@@ -52,6 +65,7 @@ type Timeline struct {
 	calls       []Call
 	faults      []Fault
 	refoundings []Refounding
+	recoveries  []time.Duration
 }
 
 // NewTimeline returns a timeline that starts now.
@@ -59,6 +73,9 @@ func NewTimeline() *Timeline { return &Timeline{start: time.Now()} }
 
 // Now returns the monotonic time since the start of the run. Clock faults do not affect it.
 func (t *Timeline) Now() time.Duration { return time.Since(t.start) }
+
+// At converts a time of this process.
+func (t *Timeline) At(instant time.Time) time.Duration { return instant.Sub(t.start) }
 
 // AddCall records a call that has ended.
 func (t *Timeline) AddCall(call Call) {
@@ -79,6 +96,20 @@ func (t *Timeline) AddRefounding(refounding Refounding) {
 	t.mutex.Lock()
 	defer t.mutex.Unlock()
 	t.refoundings = append(t.refoundings, refounding)
+}
+
+// AddRecovery records that no fault is active and that each member has just served a write.
+func (t *Timeline) AddRecovery() {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	t.recoveries = append(t.recoveries, t.Now())
+}
+
+// Recoveries returns a copy of the times of the recoveries, in ascending order.
+func (t *Timeline) Recoveries() []time.Duration {
+	t.mutex.Lock()
+	defer t.mutex.Unlock()
+	return append([]time.Duration(nil), t.recoveries...)
 }
 
 // Refoundings returns a copy of the refoundings, in the order in which they were added.

@@ -15,6 +15,7 @@ func jumpClock(f *fault) error {
 	if err := member.Clock.Jump(jump); err != nil {
 		return err
 	}
+	f.settle(member)
 	<-f.ctx.Done()
 	return member.Clock.Jump(-jump)
 }
@@ -26,6 +27,7 @@ func driftClock(f *fault) error {
 	if err := member.Clock.SetDrift(drift); err != nil {
 		return err
 	}
+	f.settle(member)
 	<-f.ctx.Done()
 	return member.Clock.SetDrift(0)
 }

@@ -8,15 +8,18 @@ import (
 	"rallypoint/faults/workload"
 )
 
+// ResumeDelayMax is the time within which a member that has waited for room must go on after it has got some.
+const ResumeDelayMax = 15 * time.Second
+
 func slowDisk(f *fault) error {
 	members := f.pickSome()
 	delay := between(f.random, 10*time.Millisecond, 300*time.Millisecond)
 	f.describe("%v, %v for each sync", members, delay)
-	return f.holdEach(members, func(member *cluster.Member) func() { return member.SlowDisk(delay) })
+	return f.holdSteadily(members, func(member *cluster.Member) func() { return member.SlowDisk(delay) })
 }
 
 func stallDisk(f *fault) error {
-	return f.holdEach(f.pickMinority(), func(member *cluster.Member) func() {
+	return f.holdSteadily(f.pickMinority(), func(member *cluster.Member) func() {
 		member.Disk.SetStalled(true)
 		return func() { member.Disk.SetStalled(false) }
 	})
@@ -28,13 +31,14 @@ func fillDisk(f *fault) error {
 	members := f.pickSome()
 	var leftBytes int64
 	keepsWriting := false
-	switch f.random.Intn(4) {
-	case 0:
+	switch choice := f.random.Intn(4); {
+	case choice == 0 || f.alone:
 		keepsWriting = true
-	case 1, 2:
+	case choice <= 2:
 		leftBytes = f.random.Int63n(leftBytesMax >> f.random.Intn(8))
 	}
 	f.describe("%v, at most %d KiB left; freed space is taken too: %t", members, leftBytes>>10, keepsWriting)
+	f.settle(members...).Aftermath = ResumeDelayMax
 	return f.holdEach(members, func(member *cluster.Member) func() {
 		done := member.ExpectFullDisk()
 		giveBack := member.Disk.TakeSpace(leftBytes)

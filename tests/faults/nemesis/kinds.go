@@ -1,6 +1,10 @@
 package nemesis
 
-import "rallypoint/faults/workload"
+import (
+	"time"
+
+	"rallypoint/faults/workload"
+)
 
 // DiskFull names the fault in which another program takes the free space.
 const DiskFull = "disk-full"
@@ -26,6 +30,8 @@ type Kind struct {
 	RunsAlone bool
 	// ReplacesCluster is true if the cluster gets a new id and may lose writes, which most workloads do not allow.
 	ReplacesCluster bool
+	// SteadyFor is the length of a steady episode with this kind. It is 0 if the kind gets none.
+	SteadyFor time.Duration
 	// inject returns when the fault is over. An error ends the run.
 	inject func(*fault) error
 }
@@ -35,28 +41,29 @@ func (k Kind) Skipped() Kind { return Kind{Name: k.Name, Exclusive: k.Exclusive}
 
 // Kinds lists all faults.
 var Kinds = []Kind{
-	{Name: "kill", inject: killOne},
+	{Name: "kill", inject: killOne, SteadyFor: episodeDuration},
 	{Name: "kill-majority", inject: killMajority},
 	{Name: "kill-all", inject: killAll},
-	{Name: "pause", inject: pause},
+	{Name: "pause", inject: pause, SteadyFor: keepaliveDelay + episodeDuration},
 	{Name: "power-loss", inject: cutPower},
 	{Name: Overload, inject: overload},
 
-	{Name: "partition", inject: partition},
-	{Name: "partition-one-way", inject: partitionOneWay},
-	{Name: "partition-partial", inject: partitionPartly},
+	{Name: "partition", inject: partition, SteadyFor: episodeDuration},
+	{Name: "partition-one-way", inject: partitionOneWay, SteadyFor: episodeDuration},
+	{Name: "partition-partial", inject: partitionPartly, SteadyFor: episodeDuration},
 	{Name: "partition-flapping", inject: partitionRepeatedly},
 	{Name: "packet-delay", inject: delayPackets},
 	{Name: "packet-loss", inject: losePackets},
 	{Name: "packet-duplication", inject: duplicatePackets},
 	{Name: "packet-reordering", inject: reorderPackets},
+	{Name: "link-slow", inject: slowLinks, SteadyFor: trailingDuration},
 
 	{Name: "clock-jump", inject: jumpClock, NeedsClock: true},
 	{Name: "clock-drift", inject: driftClock, NeedsClock: true},
 
-	{Name: "disk-slow", inject: slowDisk},
-	{Name: "disk-stall", inject: stallDisk},
-	{Name: DiskFull, inject: fillDisk},
+	{Name: "disk-slow", inject: slowDisk, SteadyFor: episodeDuration},
+	{Name: "disk-stall", inject: stallDisk, SteadyFor: episodeDuration},
+	{Name: DiskFull, inject: fillDisk, SteadyFor: episodeDuration},
 	{Name: "disk-errors", inject: failDisk},
 	{Name: "bit-flip", inject: flipBits, Exclusive: true},
 

@@ -70,6 +70,7 @@ func compact(f *fault) error {
 }
 
 func saveSnapshots(f *fault) error {
+	f.settle()
 	return f.repeat(func(member *cluster.Member) error {
 		stream, err := etcdserverpb.NewMaintenanceClient(member.Conn).Snapshot(f.ctx, &etcdserverpb.SnapshotRequest{})
 		for err == nil {
@@ -83,6 +84,7 @@ func saveSnapshots(f *fault) error {
 }
 
 func defragment(f *fault) error {
+	f.settle()
 	return f.repeat(func(member *cluster.Member) error {
 		_, err := etcdserverpb.NewMaintenanceClient(member.Conn).Defragment(f.ctx, &etcdserverpb.DefragmentRequest{})
 		return err

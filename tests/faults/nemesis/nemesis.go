@@ -4,6 +4,7 @@
 //	lane 2     | pause | clock-jump      | power-loss    |
 //	exclusive       | member-wipe ..........................|
 //
+// A steady episode has only one fault, which harms a minority.
 // Between two episodes the runner checks that the cluster recovers.
 package nemesis
 
@@ -37,6 +38,7 @@ type Nemesis struct {
 	env     *workload.Env
 	kinds   []Kind
 	planner *planner
+	steady  *steadyPlanner
 }
 
 // New returns a nemesis that uses the given kinds.
@@ -46,7 +48,8 @@ func New(target *cluster.Cluster, env *workload.Env, kinds []Kind) *Nemesis {
 		requests[kind.Name] = &Requests{Kind: kind.Name}
 	}
 	return &Nemesis{Requests: requests, Floods: &Floods{Stored: map[int64]bool{}},
-		cluster: target, env: env, kinds: kinds, planner: newPlanner(kinds, env.Random("nemesis"))}
+		cluster: target, env: env, kinds: kinds, planner: newPlanner(kinds, env.Random("nemesis")),
+		steady: newSteadyPlanner(kinds, env.Random("nemesis/steady"))}
 }
 
 // RunEpisode requires a complete, healthy cluster. It calls healed as soon as all but the exclusive fault are over,
@@ -118,14 +121,15 @@ func (n *Nemesis) runSteps(steps []step) error {
 			timeout = repairTimeout
 			time.Sleep(between(active.random, 0, faultDurationMax))
 		}
+		start := n.env.Timeline.Now()
+		active.deadline = start + timeout
 		var cancel context.CancelFunc
 		active.ctx, cancel = context.WithTimeout(context.Background(), timeout)
-		start := n.env.Timeline.Now()
 		err := step.kind.inject(active)
 		cancel()
 		end := n.env.Timeline.Now()
 		log.Printf("%.3f to %.3f s: %s: %s", start.Seconds(), end.Seconds(), step.kind.Name, active.detail)
-		n.env.Timeline.AddFault(history.Fault{Start: start, End: end, Kind: step.kind.Name, Detail: active.detail})
+		n.env.Timeline.AddFault(history.Fault{Start: start, End: end, Kind: step.kind.Name, Detail: active.detail, Steady: active.steadyPart})
 		if err != nil {
 			return fmt.Errorf("%s at %.1f s: %w", step.kind.Name, start.Seconds(), err)
 		}
@@ -138,9 +142,13 @@ type fault struct {
 	*Nemesis
 	step
 	// ctx ends after the step's duration, or for an exclusive fault after repairTimeout.
-	ctx    context.Context
-	random *rand.Rand
-	detail string
+	ctx context.Context
+	// deadline is the end of ctx on the timeline.
+	deadline time.Duration
+	random   *rand.Rand
+	detail   string
+	// steadyPart is nil unless the fault has called settle.
+	steadyPart *history.Steady
 }
 
 func (f *fault) describe(format string, values ...any) { f.detail = fmt.Sprintf(format, values...) }
@@ -166,8 +174,11 @@ func (f *fault) pickOne() *cluster.Member { return f.pick(1)[0] }
 
 func (f *fault) pickMinority() []*cluster.Member { return f.pick(1 + f.random.Intn(f.cluster.Nodes/2)) }
 
-// pickSome chooses one member, a majority or all.
+// pickSome chooses one member, a majority or all. In a steady episode it chooses a minority.
 func (f *fault) pickSome() []*cluster.Member {
+	if f.alone {
+		return f.pickMinority()
+	}
 	counts := []int{1, 1, f.cluster.Nodes/2 + 1, f.cluster.Nodes}
 	return f.pick(counts[f.random.Intn(len(counts))])
 }

@@ -23,11 +23,14 @@ func bothWays(links func(from, to int) bool) func(from, to int) bool {
 }
 
 func partition(f *fault) error {
-	return f.hold(f.cluster.Network.Cut(bothWays(leaving(f.pickMinority()))))
+	group := f.pickMinority()
+	f.settle(group...)
+	return f.hold(f.cluster.Network.Cut(bothWays(leaving(group))))
 }
 
 func partitionOneWay(f *fault) error {
 	group := f.pickMinority()
+	f.settle(group...)
 	links := leaving(group)
 	if f.random.Intn(2) == 0 {
 		f.describe("%v cannot send", group)
@@ -38,14 +41,17 @@ func partitionOneWay(f *fault) error {
 }
 
 // partitionPartly leaves one member that reaches all others, and cuts some or all links between the others.
+// In a steady episode it cuts only one.
 func partitionPartly(f *fault) error {
 	others := f.pick(f.cluster.Nodes - 1)
 	all := f.random.Intn(2) == 0
 	cut := map[[2]int]bool{}
+	steady := f.settle()
 	var names []string
 	for index, first := range others {
 		for _, second := range others[:index] {
-			if all || len(cut) == 0 || f.random.Intn(2) == 0 {
+			if len(cut) == 0 || !f.alone && (all || f.random.Intn(2) == 0) {
+				steady.Cut = append(steady.Cut, [2]int{first.Host, second.Host})
 				cut[[2]int{first.Host, second.Host}] = true
 				names = append(names, first.Name+"-"+second.Name)
 			}

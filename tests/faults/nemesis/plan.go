@@ -20,6 +20,8 @@ type step struct {
 	kind     Kind
 	duration time.Duration
 	seed     int64
+	// alone is true in a steady episode. The fault must then leave a healthy majority.
+	alone bool
 }
 
 // episode is a period in which each lane runs one fault after the other, without a gap.

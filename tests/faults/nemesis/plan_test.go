@@ -69,3 +69,24 @@ func TestSkippedKindsKeepThePlanOfTheOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestSteadyKindsTakeTurnsAndOutlastBothBoundsOfTheService(t *testing.T) {
+	planner := newSteadyPlanner(Kinds, rand.New(rand.NewSource(1)))
+	used := map[string]bool{}
+	for range planner.queue {
+		step := planner.next(time.Hour)
+		if used[step.kind.Name] || step.kind.Exclusive || !step.alone || step.duration <= 10*time.Second {
+			t.Errorf("the plan has %+v after %v", step, used)
+		}
+		used[step.kind.Name] = true
+	}
+}
+
+func TestSteadyEpisodeDoesNotMakeTheRunLonger(t *testing.T) {
+	planner := newSteadyPlanner(Kinds, rand.New(rand.NewSource(1)))
+	for range planner.queue {
+		if step := planner.next(time.Second); step.duration > time.Second+episodeDuration {
+			t.Errorf("%s lasts %v", step.kind.Name, step.duration)
+		}
+	}
+}

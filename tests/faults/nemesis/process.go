@@ -7,7 +7,7 @@ import (
 	"rallypoint/faults/workload"
 )
 
-func killOne(f *fault) error { return f.holdEach(f.pick(1), (*cluster.Member).Kill) }
+func killOne(f *fault) error { return f.holdSteadily(f.pick(1), (*cluster.Member).Kill) }
 
 func killMajority(f *fault) error {
 	return f.stopRepeatedly(f.pick(f.cluster.Nodes/2+1), (*cluster.Member).Kill)
@@ -27,7 +27,12 @@ func cutPower(f *fault) error {
 	})
 }
 
-func pause(f *fault) error { return f.holdEach(f.pickMinority(), (*cluster.Member).Pause) }
+// pause becomes steady only when the clients have closed their connections, because a frozen member cannot send them away.
+func pause(f *fault) error {
+	members := f.pickMinority()
+	f.settle(members...).From += keepaliveDelay
+	return f.holdEach(members, (*cluster.Member).Pause)
+}
 
 // stopRepeatedly stops the members at once and restarts each at its own time. Some stops hit their recovery.
 func (f *fault) stopRepeatedly(members []*cluster.Member, stop func(*cluster.Member) (restart func())) error {

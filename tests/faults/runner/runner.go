@@ -17,6 +17,7 @@ import (
 	"rallypoint/faults/workload"
 	"rallypoint/faults/workload/coordination"
 	"rallypoint/faults/workload/keyspace"
+	"rallypoint/faults/workload/service"
 	"rallypoint/faults/workload/training"
 )
 
@@ -25,12 +26,14 @@ const (
 	stageTimeout = 2 * time.Minute
 	// The workloads continue after the last fault, so that leases can expire and deaths can be noticed.
 	finalCalm = 10 * time.Second
+	// One episode in so many is steady, beginning with the second.
+	steadyEpisodePeriod = 4
 	// With such a short log, members that were away often need a snapshot.
 	snapshotOption = "--snapshot-count=100"
 )
 
 // Workloads lists all workloads.
-var Workloads = concatenate(keyspace.Kinds, coordination.Kinds, training.Kinds)
+var Workloads = concatenate(keyspace.Kinds, coordination.Kinds, training.Kinds, service.Kinds)
 
 // Task runs one test in namespaces of its own.
 var Task = isolate.Task[Config, history.Result]{Name: "faults", Function: test}
@@ -44,6 +47,8 @@ type Config struct {
 	Rate              float64
 	// IgnoreSyncs makes the disks lose synced data, so that the test must fail.
 	IgnoreSyncs bool
+	// SkipService says why the service cannot be judged, or is empty. The peer gets the same, so that it meets the same faults.
+	SkipService string
 }
 
 type run struct {
@@ -58,6 +63,8 @@ type run struct {
 	replacesCluster bool
 	// filler is nil unless one of the workloads fills the disks.
 	filler workload.Filler
+	// spreader is nil unless one of the workloads judges the service.
+	spreader workload.Spreader
 	// lackedRoomAt is the time of the last sample at which lacksRoom was true, or 0.
 	lackedRoomAt atomic.Int64
 }
@@ -131,6 +138,8 @@ func (r *run) start() (err error) {
 			r.result.Skipped = append(r.result.Skipped, fmt.Sprintf("%s: it needs the API %s", kind.Name, kind.Needs))
 		case kind.FillsDisks && r.Cluster.DiskBytes == 0:
 			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs --disk-size")
+		case kind.JudgesService && r.SkipService != "":
+			r.result.Skipped = append(r.result.Skipped, kind.Name+": "+r.SkipService)
 		case r.replacesCluster && !kind.FollowsClusterIDs:
 			r.result.Skipped = append(r.result.Skipped, kind.Name+": it needs one cluster for the whole run")
 		default:
@@ -141,6 +150,9 @@ func (r *run) start() (err error) {
 			r.workloads = append(r.workloads, created)
 			if kind.FillsDisks {
 				r.filler = created.(workload.Filler)
+			}
+			if kind.JudgesService {
+				r.spreader = created.(workload.Spreader)
 			}
 		}
 	}
@@ -173,7 +185,7 @@ func (r *run) injectFaults() (err error) {
 		time.Sleep(calmBefore(episode))
 		var recovered recovery
 		stopAssisting, stopRepairing := func() {}, r.assistRepair(injector)
-		err = injector.RunEpisode(func() {
+		err = r.runEpisode(injector, episode, func() {
 			stopAssisting = r.assistRecovery()
 			recovered = r.awaitFirstWrite()
 		})
@@ -181,6 +193,7 @@ func (r *run) injectFaults() (err error) {
 			recovered.Failures, err = r.repairMembers()
 		}
 		if err == nil {
+			r.env.Timeline.AddRecovery()
 			err = r.compareHashes()
 		}
 		stopAssisting()
@@ -207,6 +220,19 @@ func (r *run) injectFaults() (err error) {
 		}
 	}
 	return err
+}
+
+func (r *run) runEpisode(injector *nemesis.Nemesis, episode int, healed func()) error {
+	if r.spreader == nil || !injector.HasSteadyKinds() || episode%steadyEpisodePeriod != 1 {
+		return injector.RunEpisode(healed)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), stageTimeout)
+	defer cancel()
+	if err := r.spreader.Spread(ctx); err != nil {
+		return fmt.Errorf("cannot open streams at each member of the healed cluster: %w", err)
+	}
+	defer healed()
+	return injector.RunSteadyEpisode(r.Duration - r.env.Timeline.Now())
 }
 
 // calmBefore is sometimes long, because checkers of deadlines need periods in which the cluster works.

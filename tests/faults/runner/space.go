@@ -12,8 +12,7 @@ import (
 )
 
 const (
-	// A member that has waited for room must go on within this time after it has got some.
-	resumeDelayMax = 15 * time.Second
+	resumeDelayMax = nemesis.ResumeDelayMax
 	// The operator frees space if the cluster has not recovered after this time. If it did so after each episode,
 	// the disks would never fill up.
 	operatorPatience = 3 * time.Second

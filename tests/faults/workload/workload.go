@@ -19,6 +19,9 @@ import (
 // It drifts only during faults of the kind "clock-drift".
 const MaxClockDrift = 0.2
 
+// A gRPC client closes a silent connection after the sum of these times. grpc-go allows no shorter KeepaliveTime.
+const KeepaliveTime, KeepaliveTimeout = 10 * time.Second, CallTimeout
+
 const pauseStep = 200 * time.Millisecond
 
 // Workload is a group of clients with the checkers of their history.
@@ -37,6 +40,13 @@ type Filler interface {
 	SetPaused(paused bool)
 	// FreeSpace deletes most of the data and compacts. It tries until it succeeds or ctx ends.
 	FreeSpace(ctx context.Context) error
+}
+
+// Spreader is a workload that judges the service during steady faults.
+type Spreader interface {
+	// Spread gives each member some of the streams, which faults have moved to others. It requires a healthy
+	// cluster, and may be called during Run.
+	Spread(ctx context.Context) error
 }
 
 // API names an interface that not every server has.
@@ -59,7 +69,9 @@ type Kind struct {
 	FollowsClusterIDs bool
 	// FillsDisks is true if the workload is a Filler. It runs only on small disks.
 	FillsDisks bool
-	New        func(env *Env) Workload
+	// JudgesService is true if the workload is a Spreader. It runs neither on small disks nor with older releases.
+	JudgesService bool
+	New           func(env *Env) Workload
 	// SelfTest returns an error unless the checkers accept a correct history and reject each corrupted one.
 	SelfTest func() error
 }

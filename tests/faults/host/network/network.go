@@ -1,4 +1,5 @@
-// Package network connects network namespaces through a router that can drop, delay, duplicate and reorder packets.
+// Package network connects network namespaces through a router that can drop, delay, duplicate and reorder packets,
+// and limit the speed of links.
 //
 // Each host has one TUN device, and this process copies the IP packets between them.
 // So the servers use the kernel's real TCP, and the kernel needs neither netem nor a firewall.
@@ -16,6 +17,9 @@ import (
 // Clients is the number of the host on which the calling process runs.
 const Clients = 0
 
+// A slow link drops a packet that would have to wait longer than this for the earlier ones.
+const queueDelayMax = 500 * time.Millisecond
+
 // Rule disturbs the packets on some links. The effects of several rules add up.
 type Rule struct {
 	// Links selects one direction between two hosts.
@@ -24,6 +28,28 @@ type Rule struct {
 	Loss, Duplication float64
 	// Each packet waits for Delay and a random part of Jitter, so Jitter also reorders packets.
 	Delay, Jitter time.Duration
+	// BytesPerSecond limits each direction of each link. With 0 there is no limit.
+	BytesPerSecond int
+
+	// idleAt is the time at which a link will have sent all packets of its queue.
+	idleAt map[[2]int]time.Time
+}
+
+// enqueue returns how long a packet takes on a slow link, or false if the link's queue is full.
+func (r *Rule) enqueue(from, to, bytes int, now time.Time) (delay time.Duration, accepted bool) {
+	link := [2]int{from, to}
+	if r.idleAt[link].After(now) {
+		delay = r.idleAt[link].Sub(now)
+	}
+	if delay > queueDelayMax {
+		return 0, false
+	}
+	delay += time.Duration(bytes) * time.Second / time.Duration(r.BytesPerSecond)
+	if r.idleAt == nil {
+		r.idleAt = map[[2]int]time.Time{}
+	}
+	r.idleAt[link] = now.Add(delay)
+	return delay, true
 }
 
 // Around selects all links from and to a host.
@@ -95,7 +121,7 @@ func (n *Network) route(from int) {
 		if to < 0 || to >= len(n.hosts) {
 			continue
 		}
-		for copies, delay := n.decide(from, to); copies > 0; copies-- {
+		for copies, delay := n.decide(from, to, size); copies > 0; copies-- {
 			if delay == 0 {
 				n.hosts[to].receive(buffer[:size])
 				continue
@@ -106,7 +132,7 @@ func (n *Network) route(from int) {
 	}
 }
 
-func (n *Network) decide(from, to int) (copies int, delay time.Duration) {
+func (n *Network) decide(from, to, bytes int) (copies int, delay time.Duration) {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	copies = 1
@@ -116,6 +142,13 @@ func (n *Network) decide(from, to int) (copies int, delay time.Duration) {
 		}
 		if n.random.Float64() < rule.Loss {
 			return 0, 0
+		}
+		if rule.BytesPerSecond > 0 {
+			queued, accepted := rule.enqueue(from, to, bytes, time.Now())
+			if !accepted {
+				return 0, 0
+			}
+			delay += queued
 		}
 		if n.random.Float64() < rule.Duplication {
 			copies++

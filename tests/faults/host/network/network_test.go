@@ -88,3 +88,21 @@ func TestRulesDisturbOneDirection(t *testing.T) {
 		}
 	}
 }
+
+func TestSlowLinkQueuesPacketsAndDropsThemWhenItsQueueIsFull(t *testing.T) {
+	rule, start := &Rule{BytesPerSecond: 1000}, time.Now()
+	for index, packet := range []struct {
+		from, sentMs, delayMs int
+		accepted              bool
+	}{
+		{1, 0, 300, true}, {1, 0, 600, true}, {1, 0, 0, false},
+		{2, 0, 300, true}, // Each link has its own queue.
+		{1, 200, 700, true},
+		{1, 5000, 300, true}, // An idle link saves nothing up.
+	} {
+		delay, accepted := rule.enqueue(packet.from, 3, 300, start.Add(time.Duration(packet.sentMs)*time.Millisecond))
+		if accepted != packet.accepted || delay != time.Duration(packet.delayMs)*time.Millisecond {
+			t.Errorf("packet %d takes %v, and accepted is %t", index, delay, accepted)
+		}
+	}
+}

@@ -44,6 +44,10 @@ type Held struct {
 	// Ended is done when the call has ended. Err and the response may be read only then.
 	Ended context.Context
 	Err   error
+	// EndedAt and Answered may also be read only then. Answered is false if the call has ended without a status
+	// from the member, as when its connection is closed.
+	EndedAt  time.Time
+	Answered bool
 	// Sent is false if the request has certainly not left the client.
 	Sent   bool
 	cancel context.CancelFunc
@@ -56,11 +60,13 @@ func Hold(ctx context.Context, conn *grpc.ClientConn, method string, request, re
 	stream, err := open(ctx, conn, &grpc.StreamDesc{}, method, request)
 	held := &Held{Ended: ended, Err: err, Sent: stream != nil, cancel: cancel}
 	if err != nil {
+		held.EndedAt = time.Now()
 		end()
 		return held
 	}
 	go func() {
 		held.Err = stream.RecvMsg(response)
+		held.EndedAt, held.Answered = time.Now(), held.Err == nil || len(stream.Trailer()) > 0
 		end()
 	}()
 	return held

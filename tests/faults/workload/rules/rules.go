@@ -1,4 +1,4 @@
-// Package rules has what the checkers of the packages coordination and training share.
+// Package rules has what the checkers of the packages coordination, training and service share.
 package rules
 
 import (

@@ -93,7 +93,9 @@ type (
 	watchResponse struct {
 		Serial    int64 `field:"1"`
 		Broken    bool  `field:"2"`
+		Closed    bool  `field:"3"`
 		Newcomers int64 `field:"6"`
+		Lost      bool  `field:"8"`
 		LongGrace bool  `field:"15"`
 	}
 	leaveRequest struct {

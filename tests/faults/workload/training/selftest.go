@@ -112,7 +112,37 @@ func noticeAfter(h *rendezvousHistory, seconds float64) *death {
 	return died
 }
 
+func selfTestRanks() error {
+	type record = *rankHistory
+	// b takes the rank of a, which has been sent to another member at 9 s and has frozen its workers at 10 s.
+	example := func() record {
+		return &rankHistory{Holdings: []holding{
+			{Node: "a", Round: 1, Rank: 0, From: 0, To: 10 * time.Second, Moves: []time.Duration{9 * time.Second}},
+			{Node: "b", Round: 1, Rank: 1, From: 0, To: 8 * time.Second},
+			{Node: "b", Round: 2, Rank: 0, From: 11 * time.Second, To: 20 * time.Second},
+		}}
+	}
+	runsUntil := func(seconds float64, kind string) func(record) {
+		return func(h record) {
+			h.Holdings[0].To, h.Faults = rules.Seconds(seconds), rules.Faults{{End: time.Minute, Kind: kind}}
+		}
+	}
+	const violation = "both had rank 0"
+	return rules.SelfTest(example,
+		rules.Rejects(violation, runsUntil(11.1, "partition")),
+		rules.Rejects(violation, func(h record) { h.Holdings[1].Rank = 0 }),
+		rules.Rejects(violation, func(h record) { h.Holdings[0].From, h.Holdings[0].To = rules.Seconds(15), rules.Seconds(16) }),
+		rules.Accepts(func(h record) { h.Holdings[1].To = 10500 * time.Millisecond }),
+		rules.Accepts(runsUntil(14, "clock-drift")), rules.Rejects(violation, runsUntil(16, "clock-drift")),
+		rules.Accepts(runsUntil(12, "packet-loss")),
+		rules.Rejects(violation, func(h record) { runsUntil(12, "link-slow")(h); h.Holdings[0].Moves[0] = time.Second }),
+	)
+}
+
 func selfTestRendezvous() error {
+	if err := selfTestRanks(); err != nil {
+		return err
+	}
 	type record = *rendezvousHistory
 	answer := func(h record) *seating { return &h.Agents[0].Seats[1] }
 	lostAfterGap := func(second int) func(record) {
