@@ -120,10 +120,11 @@ def test_a_lone_founder_that_others_can_reach_holds_its_clients(make_cluster: Ma
     first.start().wait_logged("the ports are open")
     V3(first).put("k", "real")
     assert first.log_tail(99).count("the ports are open") == 2, "it has founded without a wait"
+    cli = Cli(cluster.binary, first.client_url)
     for _ in range(2):
         node = cluster.prepare_node()
-        cli = Cli(cluster.binary, first.client_url)
-        wait_for("the addition", lambda: cli("member", "add", node.name, f"--peer-urls={node.peer_url}")[0] == 0, 30)
+        add = ("member", "add", node.name, f"--peer-urls={node.peer_url}")
+        wait_for("the addition", lambda add=add: cli(*add)[0] == 0, 30)
         node.start().wait_healthy(60)
     wipe(first)
     first.start().wait_logged("the ports are open")
