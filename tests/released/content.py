@@ -232,6 +232,16 @@ def write_version_6(node: Node) -> None:
     store(node, "SET", ["next input"], ["v"], run="left")
 
 
+def write_version_7(node: Node) -> None:
+    """A closed run with a hold, the traits of an agent, and a value in appended parts."""
+    join(node, "held", "h", config={**PATIENT, "min_nodes": 1}, traits={"resumes": True, "host": "host-h"})
+    hold = {"node": "h", "incarnation": ord("h"), "round": 1, "for_ms": 3_600_000, "reason": "writes model.pt"}
+    call(node, "/rendezvous/hold", {"run": "held", **hold})
+    call(node, "/rendezvous/close", {"run": "held", "reason": "a worker has failed"})
+    for part in "abc":
+        store(node, "APPEND", ["all"], [part * 5000], run="appends")
+
+
 def write(node: Node, version: int) -> None:
     """`version` is the member's cluster version."""
     write_v2(node)
@@ -241,6 +251,8 @@ def write(node: Node, version: int) -> None:
         write_version_5(node)
     if version >= 6:
         write_version_6(node)
+    if version >= 7:
+        write_version_7(node)
     # Last, since nothing more can be put: an alarm that somebody raised.
     V3(node).post("/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": "NOSPACE"})
 
@@ -309,6 +321,11 @@ def ask_version_6(ask: Questions) -> None:
     ask.file("keys of the next launch", store(ask.node, "LIST", run="left"))
 
 
+def ask_version_7(ask: Questions) -> None:
+    ask.rally("/rendezvous/describe", run="held")
+    ask.rally("/store/call", run="appends", operation="STORE_GET", keys=[encode("all")])
+
+
 def ask(node: Node) -> dict[str, Any]:
     ask = Questions(node)
     ask.v2("/keys/?recursive=true&quorum=true")
@@ -362,6 +379,8 @@ def ask(node: Node) -> dict[str, Any]:
         ask_version_5(ask)
     if any(job["id"] == "counted" for job in ask.answers["/jobs/list {}"]["jobs"]):
         ask_version_6(ask)
+    if any(job["id"] == "held" for job in ask.answers["/jobs/list {}"]["jobs"]):
+        ask_version_7(ask)
     ask.v3("/kv/put", {"key": encode("next"), "value": encode("x")})
     ask.file("next v2 index", node.put("/next", "x").json)
     ask.file("next attempt", meet(node, "next", "n", {"min_nodes": 1})["attempt"])
