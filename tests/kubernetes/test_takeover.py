@@ -1,4 +1,4 @@
-"""The move from the last release, which had no chart. RALLYPOINT_RELEASED_BINARY is its server."""
+"""The move from a StatefulSet without the chart. RALLYPOINT_RELEASED_BINARY is its server, of the last release."""
 
 import json
 import os

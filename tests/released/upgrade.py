@@ -27,6 +27,7 @@ from scripted_job import ScriptedJob
 from v3 import V3, V3Error
 
 COMPARE_SECONDS = 12.0  # members compare their states every 10 s
+MARKER_VERSION = 7  # from this cluster version on, an import marks the directory by itself
 
 
 class V3Writer(threading.Thread):
@@ -247,7 +248,7 @@ def main() -> None:
             upgrade.refuse_old_member()
             stage("a member of the old release was refused")
             upgrade.compare_states()
-        if options.imported:
+        if options.imported and old_version < MARKER_VERSION:
             mark_two_directories(cluster, new)
         if not options.one_way:
             if new_version > old_version:
