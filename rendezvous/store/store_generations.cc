@@ -1,10 +1,12 @@
 // StoreKeys: the changes of many keys at once. In the incremental form, they only write the generations.
+#include <algorithm>
 #include <utility>
 
 #include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/base/yield.h"
 #include "rendezvous/store/store_keys.h"
+#include "rendezvous/store/store_request.h"
 
 namespace rallypoint::rendezvous {
 
@@ -53,6 +55,18 @@ void StoreKeys::mark_leftovers(storage::WriteBatch& rows) {
     return mark_each(kOrdinary, kLeftover, rows);
   groups_[kLeftover] = take_group(kOrdinary);
   set_generations(generation_ + 1, generation_, rows);
+}
+
+StoreSize StoreKeys::ending_singly() const {
+  StoreSize sum;
+  for (const Marks marks : {kOrdinary, kLeftover, kKept | kLeftover}) {
+    const StoreSize& size = groups_[marks]->size();
+    const bool has_generation = marks == kOrdinary ? is_incremental_ : marks == kLeftover && generation_ != 0;
+    if (has_generation && size.is_bulk()) continue;
+    const size_t rows = size.entries + (is_incremental_ ? size.bytes / kBlockBytes : 0);
+    sum.add({rows, std::min<uint64_t>(size.bytes, rows * StoreRequestLimits::kKeyBytesMax)});
+  }
+  return sum;
 }
 
 void StoreKeys::delete_dead(int64_t& work, storage::WriteBatch& rows) {

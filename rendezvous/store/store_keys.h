@@ -67,6 +67,8 @@ class StoreKeys {
   void erase_leftovers(storage::WriteBatch& rows);
   /// Requires that there are no leftovers.
   void mark_leftovers(storage::WriteBatch& rows);
+  /// See StoreTable::ending_singly().
+  [[nodiscard]] StoreSize ending_singly() const;
   [[nodiscard]] bool has_dead() const { return !dead_.empty(); }
   /// Deletes dead keys as StoreGarbage::free() does. Then it ends the generations if nothing needs them.
   void delete_dead(int64_t& work, storage::WriteBatch& rows);

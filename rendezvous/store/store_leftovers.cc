@@ -29,6 +29,18 @@ StoreTable::Size StoreTable::unkept() const {
   return size;
 }
 
+StoreTable::Size StoreTable::ending_singly() const {
+  Size size = keys_.ending_singly();
+  for (const auto& [name, queue] : queues_) {
+    const size_t leftovers = queue.leftovers_end == 0 ? 0 : queue.leftovers_end - queue.first;
+    const size_t items = !queue.size.is_bulk()            ? queue.items.size()
+                         : leftovers < queue.items.size() ? leftovers
+                                                          : 0;
+    size.add({1 + items, (1 + items) * name.size()});
+  }
+  return size;
+}
+
 StoreTable::Size StoreTable::leftovers() const {
   Size size = keys_.leftovers();
   size.add(leftover_items_);

@@ -1,5 +1,7 @@
 #include "rendezvous/store/store_table.h"
 
+#include <algorithm>
+
 #include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/base/yield.h"
@@ -64,6 +66,17 @@ std::string StoreTable::item_row(std::string_view name, uint64_t place) const {
 size_t StoreTable::queue_length(std::string_view name) const {
   const auto it = queues_.find(name);
   return it == queues_.end() ? 0 : it->second.items.size();
+}
+
+size_t StoreTable::largest_item_bytes(std::string_view name, size_t pops) const {
+  const auto it = queues_.find(name);
+  if (it == queues_.end()) return 0;
+  const Queue& queue = it->second;
+  size_t bytes = 0;
+  for (const uint64_t place : {queue.first, std::max(queue.first, queue.leftovers_end)})
+    for (size_t i = place - queue.first, end = std::min(queue.items.size(), i + pops); i < end; ++i)
+      bytes = std::max(bytes, queue.items[i].size());
+  return bytes;
 }
 
 Status StoreTable::room_for(size_t entries, uint64_t bytes, const Limits& limits) const {

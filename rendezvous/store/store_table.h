@@ -56,6 +56,8 @@ class StoreTable {
 
   [[nodiscard]] const std::string* find(std::string_view key) const { return keys_.find(key); }
   [[nodiscard]] size_t queue_length(std::string_view name) const;
+  /// The size of the largest item that the next `pops` pops can take, also if the leftovers end before them.
+  [[nodiscard]] size_t largest_item_bytes(std::string_view name, size_t pops) const;
   [[nodiscard]] bool exists(std::string_view key) const {
     return find(key) != nullptr || queue_length(key) != 0;
   }
@@ -102,6 +104,9 @@ class StoreTable {
   // when it is written.
   /// What mark_leftovers() would mark. It visits each queue.
   [[nodiscard]] Size unkept() const;
+  /// An upper bound of the keys, blocks, queues and items that do not end in bulk, with the bytes of
+  /// their names. The end of the job changes their rows one by one. It visits each queue.
+  [[nodiscard]] Size ending_singly() const;
   /// They replace any earlier ones.
   void mark_leftovers(storage::WriteBatch& rows);
   void erase_leftovers(storage::WriteBatch& rows);

@@ -87,10 +87,11 @@ SpaceUse WorkerStore::growth_of(const v1::StoreRequest& request) const {
   return growth;
 }
 
-size_t WorkerStore::value_bytes(const v1::StoreRequest& request) const {
-  const auto table = find(request);
-  const std::string* value = table.is_ok() && *table != nullptr ? (*table)->find(request.keys(0)) : nullptr;
-  return value == nullptr ? 0 : value->size();
+const StoreTable* WorkerStore::find_table(std::string_view run, uint64_t attempt) const {
+  const auto it = runs_.find(run);
+  if (it == runs_.end()) return nullptr;
+  if (attempt == 0) return it->second.loose.get();
+  return it->second.attempt == attempt ? it->second.table.get() : nullptr;
 }
 
 int64_t WorkerStore::counted_leftover_bytes(const StoreTable::Size& size) {

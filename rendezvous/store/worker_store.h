@@ -96,8 +96,10 @@ class WorkerStore final : public Part {
   // ---- for quotas (store_use.cc) ----
   /// An upper bound of what a valid request would add to use(), apart from patterns.
   [[nodiscard]] SpaceUse growth_of(const v1::StoreRequest& request) const;
-  /// The size of the value of the request's first key, which it must have; 0 if there is no value.
-  [[nodiscard]] size_t value_bytes(const v1::StoreRequest& request) const;
+  /// Null if the run has no such table now.
+  [[nodiscard]] const StoreTable* find_table(std::string_view run, uint64_t attempt) const;
+  /// True if remove_ended() has rows to delete.
+  [[nodiscard]] bool has_dead_keys() const { return !runs_with_dead_keys_.empty(); }
   [[nodiscard]] const SpaceUse& use() const { return use_; }
   /// By the name of the run. Each entry has a use().
   [[nodiscard]] const Runs& all() const { return runs_; }

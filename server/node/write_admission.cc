@@ -20,8 +20,8 @@ constexpr Duration kExpiryRetry = Duration::millis(500);
 constexpr uint64_t kUnreportedDiskBytes = 256 << 20;
 /// A write is small if the reserve would hold so many of it.
 constexpr uint64_t kSmallWritesPerReserve = 2048;
-/// Writing a shorter value again costs little more than the request for it.
-constexpr size_t kNotedCommandBytesMin = 512;
+/// A small write may use the floor only if its rare bytes too are such a small part of the reserve.
+constexpr uint64_t kFloorWritesPerReserve = 256;
 
 bool reports_room(const pb::MemberCondition& condition) {
   return condition.disk_bytes() != 0 || condition.is_disk_full();
@@ -33,7 +33,11 @@ uint64_t reserve_of(const pb::MemberCondition& condition) {
 }
 
 bool is_small_write(const WriteCost& cost, const pb::MemberCondition& condition) {
-  return cost.bytes <= reserve_of(condition) / kSmallWritesPerReserve;
+  return cost.bytes - cost.rare_bytes <= reserve_of(condition) / kSmallWritesPerReserve;
+}
+
+bool may_use_floor(const WriteCost& cost, const pb::MemberCondition& condition) {
+  return is_small_write(cost, condition) && cost.bytes <= reserve_of(condition) / kFloorWritesPerReserve;
 }
 
 /// The room that such a write must leave to more important ones.
@@ -65,7 +69,7 @@ void WriteAdmission::update() {
   };
   count(replica_.id());
   for (const raft::Member& voter : replica_.core.membership().voters) count(voter.id);
-  if (unapplied_value_at_ <= replica_.applied()) unapplied_value_bytes_ = 0;
+  unapplied_.forget_applied(replica_.applied());
   forget_from(replica_.core.last_index() + 1);
   while (logged_.size() > kLoggedCostsMax && logged_.front().index <= replica_.applied()) logged_.pop_front();
 }
@@ -89,6 +93,7 @@ uint64_t WriteAdmission::room_of(NodeId member, After after) const {
 }
 
 uint64_t WriteAdmission::allowed_bytes(const WriteCost& cost, After after) const {
+  if (cost.is_never_refused) return DiskBudget::kUnknownBytes;
   const std::vector<raft::Member>& voters = replica_.core.membership().voters;
   std::vector<uint64_t> rooms;
   rooms.reserve(voters.size());
@@ -123,7 +128,7 @@ bool WriteAdmission::do_others_commit() const {
 }
 
 uint64_t WriteAdmission::missing_here(const WriteCost& cost) const {
-  if (cost.bytes == 0) return 0;
+  if (cost.bytes == 0 || cost.is_never_refused) return 0;
   const uint64_t compaction_bytes = cost.deleted_keys != 0 ? cost.bytes / 2 : 0;
   // If the quorum needs this member, the deletes behind this write cannot commit without it.
   const uint64_t margin =
@@ -131,20 +136,15 @@ uint64_t WriteAdmission::missing_here(const WriteCost& cost) const {
   return bytes_above(cost.bytes + margin, room_of(replica_.id()));
 }
 
-void WriteAdmission::note_size(std::string_view command) {
-  if (command.size() < kNotedCommandBytesMin) return;
-  unapplied_value_bytes_ = std::max<uint64_t>(unapplied_value_bytes_, command.size());
-  unapplied_value_at_.reset();
-}
-
 void WriteAdmission::record(Index index) {
-  if (!unapplied_value_at_) unapplied_value_at_ = index;
+  unapplied_.set_index(index);
   if (admitted_bytes_ == 0) return;
   logged_.push_back({index, logged_bytes_});
   logged_bytes_ += std::exchange(admitted_bytes_, 0);
 }
 
 void WriteAdmission::forget_from(Index index) {
+  unapplied_.forget_from(index);
   for (; !logged_.empty() && index <= logged_.back().index; logged_.pop_back())
     logged_bytes_ = logged_.back().bytes_before;
 }
@@ -164,12 +164,13 @@ bool WriteAdmission::admit(const WriteCost& cost) {
 
 void WriteAdmission::admit(std::vector<Bytes>& commands) {
   if (!is_limited_) return;
-  AppendedKeys appended;
+  unapplied_.forget_applied(replica_.applied());
+  PaidRows paid;
   for (Bytes& command : std::exchange(commands, {})) {
-    const WriteCost cost = costs().of_command(command.view(), appended);
+    const WriteCost cost = costs().of_command(command.view(), paid);
     if (admit(cost)) {
-      appended.insert(cost.appended_key);
-      note_size(command.view());
+      paid.insert(cost.rewritten_rows);
+      unapplied_.add(cost.unapplied);
       commands.push_back(std::move(command));
     } else if (replica_.machine->cluster_version() >= since::kLoggedRefusals &&
                cost.bytes > allowed_bytes(cost, After::kApplied)) {
@@ -183,6 +184,7 @@ void WriteAdmission::on_proposed() {
   if (admitted_bytes_ == 0) return;
   forget_from(admitted_after_ + 1);
   if (admitted_after_ < replica_.core.last_index()) record(replica_.core.last_index());
+  unapplied_.forget_unlogged();
   admitted_bytes_ = 0;
 }
 
@@ -242,23 +244,27 @@ uint64_t WriteAdmission::take_entry(const raft::Entry& entry, bool holds_up_comm
   const Result<DecodedEntry> decoded = decode_entry(entry.payload);
   if (!decoded.is_ok()) return 0;  // The applier reports it.
   // The count has no limit, so that the member can say how much it needs.
-  const auto costs = [this] { return WriteCosts(*replica_.machine, UINT64_MAX, unapplied_value_bytes_); };
+  const auto costs = [this] { return WriteCosts(*replica_.machine, UINT64_MAX, &unapplied_); };
   uint64_t missing_bytes = 0;
   const auto take = [&](const WriteCost& cost) {
     // Compactions and renewals would wait behind it, so a small write may then use the floor.
-    if (!holds_up_commit || !is_small_write(cost, condition_of(replica_.id())))
+    if (!holds_up_commit || !may_use_floor(cost, condition_of(replica_.id())))
       missing_bytes = std::max(missing_bytes, missing_here(cost));
     admitted_bytes_ += cost.bytes;
   };
   if (decoded->commands.empty()) take(costs().of_expiry(decoded->time.cluster_time));
-  AppendedKeys appended;
+  unapplied_.forget_applied(replica_.applied());
+  PaidRows paid;
   for (const std::string_view command : decoded->commands) {
-    const WriteCost cost = costs().of_command(command, appended);
+    const WriteCost cost = costs().of_command(command, paid);
     take(cost);
-    appended.insert(cost.appended_key);
-    note_size(command);
+    paid.insert(cost.rewritten_rows);
+    unapplied_.add(cost.unapplied);
   }
-  if (missing_bytes != 0) admitted_bytes_ = 0;
+  if (missing_bytes != 0) {
+    admitted_bytes_ = 0;
+    unapplied_.forget_unlogged();
+  }
   record(entry.index);
   return missing_bytes;
 }

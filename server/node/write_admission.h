@@ -36,9 +36,7 @@ class WriteAdmission {
   void update();
   /// False while all voters have ample room. Then nothing is estimated.
   [[nodiscard]] bool is_limited() const { return is_limited_; }
-  [[nodiscard]] WriteCosts costs() const {
-    return {*replica_.machine, room_bytes_max_, unapplied_value_bytes_};
-  }
+  [[nodiscard]] WriteCosts costs() const { return {*replica_.machine, room_bytes_max_, &unapplied_}; }
   /// Which writes are subtracted from a member's room. A burst is no reason to refuse a call, because the
   /// estimates are high, and the leader only delays it.
   enum class After : uint8_t { kApplied, kAdmitted };
@@ -79,7 +77,6 @@ class WriteAdmission {
   void propose_partial_expiry(Instant cluster_time);
   uint64_t take_entry(const raft::Entry& entry, bool holds_up_commit);
   [[nodiscard]] uint64_t logged_bytes_after(Index index) const;
-  void note_size(std::string_view command);
   void record(Index index);
   void forget_from(Index index);
 
@@ -93,9 +90,7 @@ class WriteAdmission {
   uint64_t logged_bytes_ = 0;      ///< of all entries
   uint64_t admitted_bytes_ = 0;    ///< of commands that have no index yet
   Index admitted_after_;           ///< the end of the log before them
-  /// No value is larger that the entries up to this index put, and that the state lacks.
-  uint64_t unapplied_value_bytes_ = 0;
-  std::optional<Index> unapplied_value_at_;  ///< empty until record()
+  UnappliedWrites unapplied_;
 
   Instant next_expiry_at_;
   Instant late_until_;

@@ -192,6 +192,14 @@ void KeptAnswers::keep(const WriteKey& key, uint64_t request_hash, const mvcc::O
   limit_plain();
 }
 
+const mvcc::Outcome* KeptAnswers::find_higher_in_session(const WriteKey& key) const {
+  const auto place = parse(key.text);
+  const Session* session = place ? find_own_session(place->session, key.owner) : nullptr;
+  if (session == nullptr) return nullptr;
+  const auto& [sequence, answer] = *session->answers.rbegin();
+  return sequence > place->sequence ? &answer->second.outcome : nullptr;
+}
+
 void KeptAnswers::keep_in_session(const Place& place, uint64_t answered_below, Answers::value_type& answer) {
   const auto [it, is_new] = sessions_.try_emplace(place.session);
   Session& session = it->second;

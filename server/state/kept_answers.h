@@ -96,6 +96,8 @@ class KeptAnswers {
   [[nodiscard]] bool is_lost(const WriteKey& key, Instant now) const;
   /// Whether a write was answered under this key; false while it waits.
   [[nodiscard]] bool has_answer(const std::string& key, uint64_t owner = 0) const;
+  /// The answer with the highest sequence of the key's session, if keep() would write it again; else null.
+  [[nodiscard]] const mvcc::Outcome* find_higher_in_session(const WriteKey& key) const;
   /// `counts_as`: bytes, for a response with texts for people, whose wording must not decide what is dropped; 0 = its size. From
   /// version 2 on.
   void keep(const WriteKey& key, uint64_t request_hash, const mvcc::Outcome& outcome, Instant now, size_t counts_as = 0);

@@ -100,12 +100,12 @@ TEST_F(WriteCostTest, TheAppendsOfAnEntryCostThePresentValueOnceUntilStoresAreIn
   };
   constexpr size_t kValueBytes = 1 << 20;
   apply({append("a", kValueBytes), append("b", kValueBytes)});
-  AppendedKeys paid;
+  PaidRows paid;
   WriteCost total;
   for (int i = 0; i < 1000; ++i) {
     const WriteCost cost =
         WriteCosts(*machine_, UINT64_MAX).of_command(append(i % 2 == 0 ? "a" : "b", 8).view(), paid);
-    paid.insert(cost.appended_key);
+    paid.insert(cost.rewritten_rows);
     total += cost;
   }
   EXPECT_GT(total.bytes, 2 * kValueBytes);
