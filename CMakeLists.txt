@@ -216,7 +216,7 @@ set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop
   rendezvous/run/run_agents.cc rendezvous/run/run_budget.cc rendezvous/run/run_newcomers.cc rendezvous/run/run_seating.cc
   server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
   server/coordination/member_requests.cc server/node/snapshot_retry.cc server/node/write_cost.cc server/threads/snapshotter.cc server/requests/readiness.cc
-  raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/founding/enrollment_founding.cc server/founding/enrollment.cc
+  server/requests/freshness_tracker.cc raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/founding/enrollment_founding.cc server/founding/enrollment.cc
   server/startup/lifecycle.cc server/startup/request_handler.cc server/founding/self_check.cc)
 
 rally_library(rally_base SOURCES raft/base/*.cc LINKS Boost::headers OpenSSL::SSL)

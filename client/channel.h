@@ -67,8 +67,9 @@ struct CallOptions {
   bool repeatable = false;
   /// The call waits at the member for an event, so its timeout does not count against the member.
   bool held = false;
-  /// A member that makes no progress may end the call with Unavailable. If the call is also repeatable, it
-  /// follows the channel to the next member. Other calls stay at their member until they are answered.
+  /// A member that is not current may end the call with Unavailable, as it may any call that can be retried.
+  /// If the call is also repeatable, it follows the channel to the next member. Other calls stay at their
+  /// member until it answers or ends them.
   bool movable = false;
   /// 1 to 128 bytes, or empty for none.
   std::string idempotency_key;

@@ -42,6 +42,7 @@ struct LeaseKeeper::Parts : std::enable_shared_from_this<Parts> {
     CallOptions options;
     options.metadata = {{"hasleader", "true"}};
     options.timeout = Duration::micros(-1);
+    options.movable = true;
     const auto is_current = [weak = weak_from_this(), number]() -> std::shared_ptr<Parts> {
       auto self = weak.lock();
       return self != nullptr && self->streams == number ? self : nullptr;

@@ -26,6 +26,7 @@ struct Observer::Parts : std::enable_shared_from_this<Parts> {
     CallOptions options;
     options.metadata = {{"hasleader", "true"}};
     options.timeout = Duration::micros(-1);
+    options.movable = true;
     stream = channel.open("/v3electionpb.Election/Observe", request, options,
                           {.on_message =
                                [weak = weak_from_this()](std::string_view bytes) {

@@ -48,6 +48,7 @@ struct Watcher::Parts : std::enable_shared_from_this<Parts> {
     // A member that lost its leader sends us on to another one instead of keeping silent.
     options.metadata = {{"hasleader", "true"}};
     options.timeout = Duration::micros(-1);
+    options.movable = true;
     const auto is_current = [weak = weak_from_this(), number]() -> std::shared_ptr<Parts> {
       auto self = weak.lock();
       return self != nullptr && self->streams == number ? self : nullptr;

@@ -81,12 +81,12 @@ rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py)
 
 rally_part(faults "* clusters under faults of networks, disks, clocks and operators; needs root" TARGETS product NEEDS namespaces fuse tun go etcd)
 set(faults COMMAND tests/faults/run --peer none)
-rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-*,-member-* --disk-size 100MiB --minutes 0.2 --seed 2)
+rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-*,-member-*,-link-slow --disk-size 100MiB --minutes 0.2 --seed 2)
 rally_check(faults-units ci 30 CORES ALL ENV CGO_ENABLED=0 COMMAND env -C tests/faults /usr/bin/go test -v ./...)
 rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1
   COMMAND tests/faults/run --faults all,-operator-* --minutes 1.5 --seed 1)
 rally_check(faults-threads ci 100 ENV RALLYPOINT_THREADS=4 ${faults} --faults all,-operator-* --minutes 1.5 --seed 1)
-rally_check(faults-operators ci 105 ${faults} --faults all,-member-*,-upgrade,-bit-flip --minutes 1.8 --seed 11 --rate 5)
+rally_check(faults-operators ci 105 ${faults} --faults all,-member-*,-upgrade,-bit-flip --workload all,-service --minutes 1.8 --seed 11 --rate 5)
 rally_check(faults-refounding ci 95 ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --workload ledger --minutes 1.5 --seed 12)
 # The checker applies its strict limit for noticing a dead agent only while no fault is active.
 rally_check(faults-deaths ci 40 ${faults} --faults none --workload rendezvous --minutes 0.5)

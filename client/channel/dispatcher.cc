@@ -20,6 +20,9 @@ constexpr Duration kTokenAcceptedAfter = Duration::seconds(1);
 /// A shorter try at an overloaded member would only replace its clear refusal by an unknown outcome.
 constexpr Duration kOverloadedTryMin = Duration::millis(500);
 
+/// After this time, a member that is not current may send the channel to the other members again.
+constexpr Duration kNoOtherMemberTime = Duration::seconds(10);
+
 Status closed_channel_error() {
   return {Code::kCancelled, "the channel was closed"};
 }
@@ -133,13 +136,25 @@ void Dispatcher::dispatch(ChannelCall& call) {
 bool Dispatcher::send(ChannelCall& call) {
   Metadata metadata;
   if (!login_.token().empty()) metadata.emplace_back("token", login_.token());
-  if (call.options.movable && dialer_.has_other_endpoints()) metadata.emplace_back("rallypoint-movable", "1");
   const Instant now = timers_.now();
+  if (may_be_sent_away(call, now)) metadata.emplace_back("rallypoint-movable", "1");
   if (!call.open_on(dialer_.connection(), std::move(metadata), now)) return false;
   call.token = login_.stamp();
   if (call.deadline && call.kind != ChannelCall::Kind::kStream && !call.options.held)
     dialer_.note_request(now);
   return true;
+}
+
+bool Dispatcher::may_be_sent_away(const ChannelCall& call, Instant now) const {
+  if (!dialer_.has_other_endpoints()) return false;
+  const bool is_stream = call.kind == ChannelCall::Kind::kStream;
+  if (call.options.movable && !is_stream) return true;
+  // The dialer has tried all other members before it came back, so a late answer is the best there is.
+  if (now < sent_away_at_ + kNoOtherMemberTime && dialer_.connection()->where() == sent_away_by_)
+    return false;
+  if (is_stream) return call.options.movable;
+  return call.options.repeatable || !call.options.idempotency_key.empty() ||
+         call.kind == ChannelCall::Kind::kLogin;
 }
 
 // ---- Waiting for a connection ----
@@ -219,6 +234,10 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
       on_answer_overdue(connection.get());
     } else {
       dialer_.note_answer(connection.get());
+    }
+    if (end.status.reason() == Reason::kNotCurrent && connection && connection == dialer_.connection()) {
+      sent_away_by_ = connection->where();
+      sent_away_at_ = now;
     }
     // All members share one log, and the calls that moved would lose their place in the queue.
     if (is_unavailable && !is_overloaded) leave_member(connection.get(), Dialer::Fault::kUnavailable);

@@ -74,6 +74,8 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
   void on_answer_overdue(const Connection* connection);
 
   const std::shared_ptr<CallSession>& session_for(const CallOptions& options);
+  /// True if a member that is not current may end the call, because it can go on at another member.
+  [[nodiscard]] bool may_be_sent_away(const ChannelCall& call, Instant now) const;
 
   boost::asio::io_context& loop_;
   Timers& timers_;
@@ -86,6 +88,9 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
   std::set<std::string>
       page_sources_;       ///< The endpoints that sent an HTTP page since a member last answered.
   std::string last_page_;  ///< Describes the newest of these pages.
+  /// The last member that has sent the channel away because it was not current, and when.
+  std::string sent_away_by_;
+  Instant sent_away_at_;
 
   CallId last_id_ = 0;
   std::map<CallId, std::unique_ptr<ChannelCall>> calls_;  ///< All calls that have not ended.

@@ -51,6 +51,7 @@
   ROW(kOverloaded, "OVERLOADED", "More writes wait than the cluster can apply in time. This one was not executed.") \
   ROW(kPrefixQuota, "PREFIX_QUOTA", "The quota of a prefix is full.") \
   ROW(kNoClusterData, "NO_CLUSTER_DATA", "The member has not received the cluster's data yet.") \
+  ROW(kNotCurrent, "NOT_CURRENT", "The member lacks recent writes or a leader, so another member should get the call.") \
   ROW(kClusterVersionTooLow, "CLUSTER_VERSION_TOO_LOW", "The method or a field needs a newer cluster version.") \
   ROW(kRunClosed, "RUN_CLOSED", "The run was closed.") \
   ROW(kRoundOver, "ROUND_OVER", "The round has ended, or the node has no seat in it.") \

@@ -69,6 +69,8 @@ constexpr ServerBugInfo kServerBugs[] = {
     {ServerBug::kDeleteCostByPrefix, "delete-cost-by-prefix", "the room for a delete is estimated by the length of its prefix"},
     {ServerBug::kSnapshotNeverExpires, "snapshot-never-expires", "a follower that keeps asking keeps the leader's old files alive"},
     {ServerBug::kReceivedFilesUnchecked, "received-files-unchecked", "a follower replaces its state by files that it has not verified"},
+    {ServerBug::kFullMemberKeepsClients, "full-member-keeps-clients", "a follower that waits for room does not send its clients away"},
+    {ServerBug::kProgressCountsAsCurrent, "progress-counts-as-current", "a follower that trails takes each applied entry for a proof that it is current"},
     {ServerBug::kFoundsWithoutPeers, "founds-without-peers", "a founder does not wait for the founders that are silent"},
     {ServerBug::kIdFromOptions, "id-from-options", "the id of a new cluster follows from the options"},
     {ServerBug::kRivalUnreported, "rival-unreported", "a member says nothing of another cluster that takes writes in its place"},

@@ -72,6 +72,8 @@ enum class ServerBug : int {
   kDeleteCostByPrefix,
   kSnapshotNeverExpires,
   kReceivedFilesUnchecked,
+  kFullMemberKeepsClients,
+  kProgressCountsAsCurrent,
   // These need the operator as a fault.
   kFoundsWithoutPeers,
   kIdFromOptions,

@@ -117,33 +117,23 @@ std::optional<Code> result_of_watch_request(std::string_view response) {
   return code == Code::kCancelled ? Code::kInvalidArgument : code;
 }
 
-/// etcd's Go client tries 100 times. So with one endpoint, it waits for the data for most of its time, and
-/// with more, a call loses a hundredth of that.
-Duration pause_before_turning_away(const Rpc& rpc) {
-  return std::clamp(Duration{rpc.time_left().us / 100}, Duration::millis(25), Duration::millis(250));
+/// etcd's Go client tries 100 times. A call that can go elsewhere loses little time, and any other waits for
+/// most of its time.
+Duration pause_before_refusal(const ReturningCalls::Try& call, Duration time_left) {
+  constexpr Duration kShortest = Duration::millis(25), kLongest = Duration::millis(250);
+  if (call.refusals < ReturningCalls::kReturnsMin) return kShortest;
+  return time_left.us == 0 ? kLongest : std::clamp(Duration{time_left.us / 100}, kShortest, kLongest);
 }
 
-/// A member of etcd accepts no connection before it has its data, so etcd's Go client sends its calls to all
-/// members that do. Other clients would not repeat a write, and wait here. Operators need the status and the
-/// members.
-bool goes_elsewhere(const RpcMethod& method, const Rpc& rpc) {
-  if (rpc.metadata("client-api-version").empty()) return false;
-  if (method.server_streams) return method.request == etcdserverpb::LeaseKeepAliveRequest::descriptor();
-  return method.request != etcdserverpb::StatusRequest::descriptor() &&
-         method.request != etcdserverpb::MemberListRequest::descriptor();
-}
-
-/// That client repeats a write or a login only after this text of gRPC (isSafeRetryMutableRPC in etcd's
-/// client/v3/retry.go).
-Status turned_away(const RpcMethod& method) {
-  const bool is_read = method.request == etcdserverpb::RangeRequest::descriptor();
-  return {Code::kUnavailable, is_read ? v3::kNoClusterDataText : "there is no connection available",
-          Reason::kNoClusterData};
+/// A watch that has kept returning is sent away again after this time, because other members may have
+/// recovered. One that still gets its events stays longer, since a compaction in the gap would cancel it.
+Duration stay_of_returned_watch(Freshness freshness) {
+  return Duration::seconds(freshness == Freshness::kBehind ? 10 : 2);
 }
 
 }  // namespace
 
-/// An RPC that is audited, or that waits for its admission. Its handler is made only after that.
+/// An RPC that is audited, may be refused, or waits for its admission. Its handler is made only after that.
 class Gate::GuardedRpc final : public RpcHandler {
  public:
   GuardedRpc(Gate& gate, const RpcMethod& method, const RpcMethod::Make& make, Rpc& rpc, Admission admission)
@@ -162,7 +152,7 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   void on_message(std::string_view message) override {
     if (!has_begun_) {
-      begin();
+      begin(message);
       if (audited_ && !handler_) AuditedFields::list_in(audited_->record, *method_.request, message, false);
     }
     if (handler_) return pass_on(message);
@@ -173,7 +163,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     waiting_.emplace_back(message);
   }
   void on_half_close() override {
-    if (!has_begun_) begin();
+    if (!has_begun_) begin({});
     is_half_closed_ = true;
     if (handler_) handler_->on_half_close();
   }
@@ -187,19 +177,35 @@ class Gate::GuardedRpc final : public RpcHandler {
   }
   void on_wake() override {
     if (handler_) return handler_->on_wake();
-    if (!std::exchange(awaits_data_, false)) return;
-    if (gate_.backend_.lacks_data()) return rpc_.finish(turned_away(method_));
-    admit();
+    if (!std::exchange(awaits_refusal_, false)) return;
+    const ServiceState state = gate_.backend_.service_state();
+    if (!must_refuse(state, waiting_.empty() ? std::string_view() : waiting_.front())) return admit();
+    if (ReturningCalls* calls = rpc_.returning_calls()) calls->on_refusal(try_, rpc_.now());
+    rpc_.finish(refusal(state));
+  }
+  void on_not_current(ServiceState state) override {
+    if (returned_at_ && !is_watch()) return;
+    // Otherwise the member has been current since the watch returned.
+    if (ReturningCalls& calls = *rpc_.returning_calls();
+        returned_at_ && calls.depends_on_member(rpc_.now())) {
+      calls.on_returned_stream(rpc_.now());
+      if (rpc_.now() - *returned_at_ < stay_of_returned_watch(state.freshness)) return;
+    }
+    if (handler_) return handler_->on_not_current(state);
+    // The admission waits for a read index.
+    if (!has_begun_ || awaits_refusal_ || waiting_.empty() || !must_refuse(state, waiting_.front())) return;
+    admission_.cancel();
+    rpc_.finish(refusal(state));
   }
   void on_cancel() override {
     if (handler_) return handler_->on_cancel();
-    if (has_begun_ && !awaits_data_) admission_.cancel();
+    if (has_begun_ && !awaits_refusal_) admission_.cancel();
   }
   /// A waiting member opens its ports anew when it joins. Without a cluster, it has executed nothing.
   [[nodiscard]] Status error_at_stop(const char* why) const override {
-    const bool is_unexecuted =
-        awaits_data_ || (gate_.backend_.cluster_id() == 0 && goes_elsewhere(method_, rpc_));
-    return is_unexecuted ? turned_away(method_) : Status::unavailable(why);
+    const ServiceState waiting{Freshness::kNoData, /*sends_away=*/true};
+    if (gate_.backend_.cluster_id() == 0 && must_refuse(waiting, {})) return refusal(waiting);
+    return awaits_refusal_ ? refusal(refused_in_) : Status::unavailable(why);
   }
 
  private:
@@ -213,11 +219,44 @@ class Gate::GuardedRpc final : public RpcHandler {
     return rpc_.account().admits(Pool::kWaiting, text.size());
   }
 
-  void begin() {
+  [[nodiscard]] bool must_refuse(ServiceState state, std::string_view message) const {
+    return state.sends_away && v3::failover_of(rpc_, state) != v3::Failover::kNone &&
+           v3::needs_current_member(method_, message, state.freshness);
+  }
+
+  [[nodiscard]] Status refusal(ServiceState state) const {
+    const bool is_repeated = is_watch() || method_.request == etcdserverpb::RangeRequest::descriptor();
+    return v3::unexecuted_error(v3::failover_of(rpc_, state), state.freshness, is_repeated);
+  }
+
+  void begin(std::string_view message) {
     has_begun_ = true;
-    awaits_data_ = gate_.backend_.lacks_data() && goes_elsewhere(method_, rpc_);
-    if (awaits_data_) return rpc_.wake_after(pause_before_turning_away(rpc_));
-    admit();
+    const ServiceState state = gate_.backend_.service_state();
+    if (!must_refuse(state, message)) return admit();
+    if (has_no_other_member(state, message)) {
+      returned_at_ = rpc_.now();
+      return admit();
+    }
+    awaits_refusal_ = true;
+    refused_in_ = state;
+    rpc_.wake_after(pause_before_refusal(try_, rpc_.time_left()));
+  }
+
+  /// Counts this try. Our client knows by itself when it has no other member.
+  bool has_no_other_member(ServiceState state, std::string_view message) {
+    ReturningCalls* calls = rpc_.returning_calls();
+    if (calls == nullptr || v3::failover_of(rpc_, state) != v3::Failover::kEtcdGo) return false;
+    const Instant now = rpc_.now();
+    const std::hash<std::string_view> hash;
+    try_ = {.hash = hash(method_.path) ^ hash(message), .is_stream = is_watch()};
+    if (const Duration left = rpc_.time_left(); left.us != 0) try_.deadline = now + left;
+    try_ = calls->on_arrival(try_, now);
+    if (state.freshness == Freshness::kNoData) return false;
+    if (try_.returns < ReturningCalls::kReturnsMin && !calls->depends_on_member(now)) return false;
+    if (is_watch()) calls->on_returned_stream(now);
+    // A write without a deadline would time out after some seconds, and the refusals last longer.
+    return try_.deadline || is_watch() || state.freshness == Freshness::kBehind ||
+           method_.request == etcdserverpb::RangeRequest::descriptor();
   }
 
   void admit() {
@@ -293,7 +332,10 @@ class Gate::GuardedRpc final : public RpcHandler {
   Charge charge_{rpc_.account(), Pool::kWaiting};
   std::list<std::string> unanswered_watches_;  ///< The objects of each, in the order of the requests.
   bool has_begun_ = false;
-  bool awaits_data_ = false;
+  ReturningCalls::Try try_;
+  bool awaits_refusal_ = false;  ///< It is refused at the next on_wake(), unless the member has recovered.
+  ServiceState refused_in_;      ///< The state in which awaits_refusal_ was set.
+  std::optional<Instant> returned_at_;  ///< Set if it is served although the member is not current.
   bool is_admitted_ = false;
   bool has_passed_message_ = false;
   bool is_half_closed_ = false;
@@ -310,9 +352,8 @@ void Gate::guard(RpcTable& table) {
       const std::string_view token = rpc.metadata("token");
       Admission admission(authenticator_, backend_, rpc, method.permission,
                           token.empty() ? rpc.metadata("authorization") : token);
-      const bool may_be_turned_away =
-          (backend_.lacks_data() || backend_.cluster_id() == 0) && goes_elsewhere(method, rpc);
-      if (audit_log_ == nullptr && !may_be_turned_away && admission.try_at_once()) return make(rpc);
+      const bool may_be_refused = backend_.service_state().sends_away || backend_.cluster_id() == 0;
+      if (audit_log_ == nullptr && !may_be_refused && admission.try_at_once()) return make(rpc);
       return std::make_unique<GuardedRpc>(*this, method, make, rpc, std::move(admission));
     };
   }

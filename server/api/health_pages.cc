@@ -111,7 +111,9 @@ const std::string& alarm_name(int type) { return etcdserverpb::AlarmType_Name(st
 std::string why_not_healthy(const ClusterView& view) {
   if (std::string local = why_not_local(view); !local.empty()) return local;
   if (!view.unhealthy_reason.empty()) return view.unhealthy_reason;
-  return view.has_leader() ? "" : "RAFT NO LEADER";
+  if (!view.has_leader()) return "RAFT NO LEADER";
+  // The view may show the registration a moment before the end of the start.
+  return view.service.freshness <= Freshness::kNoData ? "" : describe(view.service.freshness);
 }
 
 void HealthHandler::handle(const HttpRequest& request, Responder& responder) const {
@@ -155,8 +157,12 @@ void ProbeHandler::handle(const HttpRequest& request, Responder& responder) cons
   }
   if (!wanted.empty() && results.empty()) return respond_text(responder, 404, "404 page not found\n");
   const bool is_verbose = !values_of(request, "verbose").empty();
-  if (!awaits_read) return respond_with_checks(responder, results, view.advice, is_verbose);
-  ProbeRead::start(responder, [&responder, results = std::move(results), index = *awaits_read, advice = view.advice, is_verbose](const std::string& problem) mutable {
+  // A failed check may name a more specific problem.
+  std::string advice = describe(view.service.freshness);
+  if (std::ranges::count(results, advice, &CheckResult::problem) != 0) advice.clear();
+  advice += (advice.empty() || view.advice.empty() ? "" : "\n") + view.advice;
+  if (!awaits_read) return respond_with_checks(responder, results, advice, is_verbose);
+  ProbeRead::start(responder, [&responder, results = std::move(results), index = *awaits_read, advice, is_verbose](const std::string& problem) mutable {
     results[index].problem = problem;
     respond_with_checks(responder, results, advice, is_verbose);
   });

@@ -257,6 +257,9 @@ void append_metrics(std::string& out, const ClusterView& view, const HttpCounter
   page.gauge("etcd_server_proposals_applied_total", double(view.applied_index), "Consensus proposals applied.");
   page.gauge("etcd_server_proposals_pending", double(view.proposals_pending), "Proposals that wait for commit.");
   page.counter("etcd_server_proposals_failed_total", double(view.proposals_failed), "Failed proposals seen.");
+  page.describe("rallypoint_not_current", "gauge", "Whether this member lacks recent writes or a leader, by cause. At most one cause is 1.");
+  for (const FreshnessCause& cause : kFreshnessCauses)
+    page.value("rallypoint_not_current", view.service.freshness == cause.freshness, "{" + metric_label("cause", cause.label) + "}");
   page.gauge("rallypoint_overloaded", view.overload.is_overloaded, "Whether writes were refused, or waited over a second for their turn, in the last 5 s.");
   page.gauge("rallypoint_queued_writes", double(view.overload.queued_writes), "Writes that wait for their turn to be proposed.");
   page.counter("rallypoint_overload_refusals_total", double(view.overload.refused_writes), "Writes that were refused because their turn did not come in time.");

@@ -16,9 +16,6 @@
 namespace rallypoint::server {
 namespace {
 
-/// A longer lag means that the log's disk hangs or that a snapshot is on its way.
-constexpr Duration kApplyLagMax = Duration::seconds(2);
-
 /// Changes of this size go to the engine at once. Each entry and changed key counts as kChangeBytes more.
 constexpr size_t kUnwrittenBytesMax = 512 << 10, kChangeBytes = 128;
 
@@ -97,7 +94,6 @@ void Applier::apply() {
   const Instant began = replica_.time.monotonic();
   is_applying_ = true;
   Effects effects = execute(entries);
-  lagging_since_.reset();
   // An older release cannot read a state from before the version was lowered.
   if (machine.cluster_version() < version_before)
     observers_.log_compactor.discard_for_downgrade(replica_.applied());
@@ -174,7 +170,6 @@ void Applier::install(SnapshotInstalled& snapshot) {
                             observers_.requests.long_reads().keep_ranges(replica_.now)});
   replica_.machine->set_local(replica_.id(), observers_.requests.incarnation());
   replica_.machine->set_guard(replica_.settings.guard);
-  lagging_since_.reset();
   observers_.log_compactor.on_snapshot_installed(index);
   observers_.time_keeper.on_applied(replica_, replica_.now);
   observers_.requests.state_replaced(*replica_.machine, replica_.now, replica_.position());
@@ -219,12 +214,6 @@ void Applier::on_removed(const std::string& why) {
   if (std::exchange(removed_, true)) return;
   observers_.member_requests.removed_self();
   replica_.callbacks.removed(why);
-}
-
-void Applier::check_lag() {
-  if (replica_.applied() < replica_.core.commit()) note_lag();
-  if (lagging_since_ && replica_.now - *lagging_since_ >= kApplyLagMax)
-    observers_.requests.rally().redirect_movable_calls(replica_.now, replica_.position());
 }
 
 }  // namespace rallypoint::server

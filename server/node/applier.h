@@ -10,7 +10,6 @@
 
 #include <deque>
 #include <memory>
-#include <optional>
 #include <string>
 #include <vector>
 
@@ -59,13 +58,6 @@ class Applier {
   /// Stops this member because it was removed from the cluster.
   void on_removed(const std::string& why);
 
-  /// Notes that the state lacks committed entries. Any progress clears the note.
-  void note_lag() {
-    if (!lagging_since_) lagging_since_ = replica_.now;
-  }
-  /// Sends waiting agents to other members if the state has lagged for long without progress.
-  void check_lag();
-
  private:
   struct FormerState {
     std::unique_ptr<StateMachine> machine;
@@ -80,7 +72,6 @@ class Applier {
   const Observers observers_;
   std::vector<raft::Entry> queue_;  ///< empty between turns, unless a snapshot is being loaded
   std::deque<FormerState> former_states_;
-  std::optional<Instant> lagging_since_;
   size_t unwritten_bytes_ = 0;  ///< an estimate; 0 only if the engine has all changes
   size_t loads_ = 0;            ///< of look_ahead(), not finished
   bool is_applying_ = false;

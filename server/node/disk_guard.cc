@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "server/node/disk_refusals.h"
+#include "server/node/room_wait.h"
 #include "server/obs/logging.h"
 #include "server/state/command.pb.h"
 #include "storage/mvcc/key_index.h"
@@ -31,6 +31,15 @@ int64_t stored_data_bytes(const StateMachine& machine) {
   return machine.v3().keyspace().live_bytes() + machine.tree().bytes() + machine.tree().history().bytes() +
          rally.store().use().bytes +
          static_cast<int64_t>(rally.jobs().open_bytes() + rally.jobs().ended_bytes());
+}
+
+WriteCost cost_of_call(const Request& request, const WriteCosts& costs) {
+  if (const auto* write = std::get_if<V3Write>(&request))
+    return costs.of_v3(write->kind, write->message.view(), write->idempotency_key);
+  if (const auto* write = std::get_if<V2Write>(&request)) return costs.of_v2(write->request);
+  const auto* call = std::get_if<RallyCall>(&request);
+  if (call == nullptr || !call->logged) return {};
+  return costs.of_rally(call->kind, call->message.view(), call->idempotency_key);
 }
 
 /// An upper bound of the room that WriteAdmission demands for it.
@@ -115,13 +124,9 @@ void DiskGuard::tick() {
 std::string DiskGuard::advice() const {
   const std::string& path = replica_.settings.data_dir;
   if (wait_ && wait_->is_for_snapshot)
-    return budget_.describe_need(path, wait_->needed_bytes) +
-           " for the leader's snapshot; free or add space on it, and this member goes on by itself; if the "
-           "other "
-           "members have a quorum, you can instead start it with an empty data directory";
-  if (wait_)
-    return budget_.describe_need(path, wait_->needed_bytes) +
-           " to take further writes; free or add space on it, and this member goes on by itself";
+    return advise_on_room(budget_, path, wait_->needed_bytes, "for the leader's snapshot") +
+           "; if the other members have a quorum, you can instead start it with an empty data directory";
+  if (wait_) return advise_on_room(budget_, path, wait_->needed_bytes, "to take further writes");
   const bool are_leases_late = conditions_.of(replica_.soft.leader, replica_.now).are_leases_late();
   if (!full_since_) return are_leases_late ? kLateLeasesText : "";
   return budget_.describe_need(path, budget_.resume_bytes()) + "; " +
@@ -131,9 +136,15 @@ std::string DiskGuard::advice() const {
               : "free or add space on it");
 }
 
-bool DiskGuard::refuse(const Request& request) {
-  return (admission_.is_limited() || stops_growth()) &&
-         refuse_without_room(request, stops_growth(), admission_, replica_, requests_);
+std::optional<DiskRoom::Shortage> DiskGuard::find_shortage(const Request& request) const {
+  if (!admission_.is_limited()) return std::nullopt;
+  const WriteCost cost = cost_of_call(request, admission_.costs());
+  if (cost.bytes == 0) return std::nullopt;
+  const uint64_t allowed_bytes = admission_.allowed_bytes(cost, WriteAdmission::After::kApplied);
+  if (cost.bytes <= allowed_bytes) return std::nullopt;
+  // It leaves a tenth, because the room changes until the next try.
+  const uint64_t key_bytes = cost.bytes / std::max<uint64_t>(cost.deleted_keys, 1) + 1;
+  return Shortage{cost.adds_rows, cost.deleted_keys, allowed_bytes / 10 * 9 / key_bytes};
 }
 
 /// The rest is left to the engine, which needs room to give the space of these rows back.

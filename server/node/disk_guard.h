@@ -22,7 +22,7 @@
 
 namespace rallypoint::server {
 
-class DiskGuard {
+class DiskGuard final : public DiskRoom {
  public:
   DiskGuard(Replica& replica, Requests& requests, MemberConditions& conditions, const SizeKeeper& contacts,
             Maintenance& maintenance, WriteAdmission& admission)
@@ -37,11 +37,10 @@ class DiskGuard {
   void on_measured(const storage::DiskBudget& budget);
   void tick();
 
-  [[nodiscard]] bool stops_growth() const {
+  [[nodiscard]] bool stops_growth() const override {
     return conditions_.of(replica_.soft.leader, replica_.now).stops_growth();
   }
-  /// Returns true if it has failed the request.
-  bool refuse(const Request& request);
+  [[nodiscard]] std::optional<Shortage> find_shortage(const Request& request) const override;
   /// How many bytes deleting compacted rows may write in this tick. 0 if it must wait.
   [[nodiscard]] uint64_t room_to_compact() const;
   /// True if there is hardly room for a delete, but still for a flush.

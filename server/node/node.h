@@ -73,7 +73,7 @@ class Node final : public Backend, public TransportHandler {
   [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return member_->loop().published_policy().get(); }
   [[nodiscard]] uint64_t auth_serial() const override { return member_->loop().published_policy().serial(); }
   [[nodiscard]] bool is_catching_up() const override { return member_->loop().is_catching_up(); }
-  [[nodiscard]] bool lacks_data() const override { return member_->loop().lacks_data(); }
+  [[nodiscard]] ServiceState service_state() const override { return member_->loop().service_state(); }
   bool examine(const Call& call, const Bytes& request) override;
   [[nodiscard]] Result<Bytes> read_series(auth::Caller caller, std::string_view request) const override {
     return member_->loop().monitor().read_series(*auth_policy(), caller, request);

@@ -37,6 +37,9 @@ enum PeerAppType : uint8_t {
   kLighthouseAnswers = 11,
   kRestartNotice = 12,
   kMemberCondition = 13,
+  // These two must overtake the entries that a slow link holds, so they have numbers of urgent messages.
+  kRelayedRenewals = 128,
+  kRelayedRenewalAnswers = 129,
 };
 
 struct PeerApp {

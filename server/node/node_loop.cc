@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "raft/base/yield.h"
+#include "server/node/freshness_facts.h"
 #include "server/node/work_timer.h"
 #include "server/obs/logging.h"
-#include "server/protocol/errors.h"
 
 namespace rallypoint::server {
 namespace {
@@ -15,28 +15,14 @@ namespace {
 /// Periods in ticks of 10 ms.
 constexpr uint64_t kTenthOfSecondTicks = 10;
 constexpr uint64_t kSecondTicks = 100;
+/// The check visits every held call of a member that is not current.
+constexpr Duration kAgentCheckInterval = Duration::millis(100);
 /// How long a leader that shuts down waits for a successor. The whole exit should take at most 100 ms.
 constexpr Duration kShutdownTransferTimeout = Duration::millis(60);
 
-Status crashing_request_error() {
-  return Status(Code::kInternal,
-                "this request crashed the servers when it was applied, so it is refused; report it with the "
-                "file 'crashes' of a data directory");
-}
-
-/// True for a process without an identity that is no founder. It may wait for ever, so its clients must not.
+/// Such a process has no identity, and is no founder.
 bool is_outside(const Replica& replica) {
   return replica.core.membership().voters.empty() && replica.settings.cluster_id == 0;
-}
-
-const Call* call_that_needs_leader(const Request& request) {
-  if (const auto* read = std::get_if<V3Read>(&request)) return read->linearizable ? &read->call : nullptr;
-  if (const auto* write = std::get_if<V3Write>(&request)) return &write->call;
-  if (const auto* renewal = std::get_if<V3KeepAlive>(&request)) return &renewal->call;
-  if (const auto* read = std::get_if<V2Read>(&request)) return &read->call;
-  if (const auto* write = std::get_if<V2Write>(&request)) return &write->call;
-  if (const auto* call = std::get_if<RallyCall>(&request)) return &call->call;
-  return nullptr;
 }
 
 }  // namespace
@@ -50,7 +36,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
                .machine = std::move(machine),
                .core = raft::Core(settings.raft, settings.seed, std::move(restored)),
                .now = time.monotonic()},
-      requests_(id(), replica_.settings.requests),
+      requests_(id(), replica_.settings.requests, settings.election_timeout()),
       membership_(id(), settings.election_timeout()),
       digests_(id(), settings.digest_period, settings.state.newest),
       log_compactor_(replica_),
@@ -61,12 +47,14 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
              [this] { process_output(); }),
       maintenance_(replica_, requests_, view_),
       ticks_(settings.tick, settings.raft.heartbeat_ticks, replica_.now),
-      leader_seen_at_(replica_.now) {
+      active_at_(replica_.now) {
   replica_.machine->set_guard(settings.guard);
   if (settings.has_size_file || settings.wanted_size != 0) set_wanted_size(settings.wanted_size);
   requests_.set_interceptor([this](const Request& request) { return try_handle(request); });
+  requests_.checks().connect(disk_guard_, settings.guard);
   requests_.start(settings.raft, replica_.core, {*replica_.machine, replica_.now, replica_.position()});
   disk_guard_.on_measured(settings.disk);
+  update_freshness();
   view_.publish();
 }
 
@@ -102,9 +90,11 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   // 3. These need the leader and the state as step 2 left them. Lease questions become reads of step 4.
   peers_.send_member_changes();
   peers_.send_lease_questions();
+  peers_.send_relayed_renewals();
   peers_.send_agent_report();
   // 4. Reads wait for an index that step 2 may have applied. All new reads share one read index.
   serve_reads();
+  update_freshness();
   // 5. The replies of all steps leave in one batch for each net loop.
   send_replies();
   // 6. Long reads and watchers that catch up come last, so that they delay no reply of this turn.
@@ -147,27 +137,20 @@ void NodeLoop::tick(Instant last_active) {
   const Instant now = replica_.now;
   StateMachine& machine = *replica_.machine;
   if (replica_.is_leader() && ticks_.is_heartbeat_late(now, last_active)) view_.count_late_heartbeat();
-  if (replica_.has_leader()) leader_seen_at_ = now;
   const TickPlanner::Elapsed elapsed = ticks_.take(now);
   for (Ticks i = 0; i < elapsed.for_core; ++i) replica_.core.tick();
   if (last_leader_.is_zero()) peers_.elect_after_restart();
   applier_.write_changes();
 
   requests_.expire(now, replica_.position());
-  requests_.rally().set_has_leader(replica_.has_leader());
   if (elapsed.every(kTenthOfSecondTicks)) {
     requests_.tick(machine, now, replica_.position());
     proposer_.retry_lost();
-    // A follower that takes no entries for lack of room does not learn what is committed.
-    if (disk_guard_.is_waiting() && !replica_.is_leader()) applier_.note_lag();
-    applier_.check_lag();
-    if (!replica_.has_leader())
-      requests_.rally().redirect_agents(leader_seen_at_, machine, now, replica_.position());
   }
   membership_.requests().tick(now);
   peers_.exchange_digests();
   disk_guard_.tick();
-  view_.set_disk_advice(disk_guard_.advice(), disk_guard_.is_waiting());
+  view_.set_disk_advice(disk_guard_.advice());
   peers_.send_condition();
   if (elapsed.every(kSecondTicks)) peers_.compare_sizes();
   maintenance_.propose_auto_compaction();
@@ -228,6 +211,8 @@ void NodeLoop::replicate() {
 }
 
 void NodeLoop::serve_reads() {
+  // The time of a long turn before the probe is no lag of it.
+  requests_.probe_freshness(active_at_);
   requests_.serve_reads(*replica_.machine, replica_.now, ttl_clock(), replica_.position());
   const uint64_t read_id = replica_.has_leader() ? requests_.start_read_batch(replica_.now) : 0;
   if (read_id == 0) return;
@@ -236,6 +221,16 @@ void NodeLoop::serve_reads() {
   requests_.serve_reads(*replica_.machine, replica_.now, ttl_clock(), replica_.position());
   // A write whose compare failed is checked like a read. If the compare holds now, it has become a proposal.
   replicate();
+}
+
+void NodeLoop::update_freshness() {
+  const ServiceState before = requests_.freshness().state();
+  requests_.update_freshness(freshness_facts(replica_, requests_, conditions_, disk_guard_), active_at_);
+  conditions_.own().set_is_lagging(requests_.freshness().is_lagging());
+  if (requests_.freshness().state() != before) view_.publish();
+  if (replica_.now - agents_checked_at_ < kAgentCheckInterval) return;
+  agents_checked_at_ = replica_.now;
+  requests_.rally().send_away({machine(), replica_.now, replica_.position()});
 }
 
 void NodeLoop::send_replies() {
@@ -249,6 +244,7 @@ void NodeLoop::send_replies() {
     replica_.callbacks.save_snapshot(job, machine.engine(), machine.applied());
   }
   requests_.flush();
+  peers_.send_renewal_answers();
   // The clients that wait for a commit hear of it before the followers do.
   if (!commit_notices_.empty()) replica_.callbacks.send(std::exchange(commit_notices_, {}));
 }
@@ -299,17 +295,13 @@ void NodeLoop::plan_next_turn() {
 void NodeLoop::handle(std::vector<Request>& batch) {
   for (const Request& request : batch) load_.count(request, replica_.now);
   view_.count_requests(batch);
+  requests_.checks().set_outside(is_outside(replica_));
   requests_.take(std::move(batch), *replica_.machine, replica_.now, ttl_clock(), replica_.position());
   ++batches_taken_;
 }
 
 bool NodeLoop::try_handle(const Request& request) {
-  const bool waits_for_room = disk_guard_.is_waiting();
-  if (const Call* call = waits_for_room || is_outside(replica_) ? call_that_needs_leader(request) : nullptr) {
-    requests_.replies().fail(*call,
-                             waits_for_room ? v3::waiting_for_room_error() : requests_.readiness().refusal(),
-                             replica_.position());
-  } else if (const auto* move = std::get_if<V3MoveLeader>(&request)) {
+  if (const auto* move = std::get_if<V3MoveLeader>(&request)) {
     maintenance_.move_leader(*move);
   } else if (const auto* defragment = std::get_if<V3Defragment>(&request)) {
     maintenance_.defragment(*defragment);
@@ -320,18 +312,11 @@ bool NodeLoop::try_handle(const Request& request) {
                                replica_.position());
     else
       membership_.requests().take(*change, replica_.now);
-  } else if (const auto* call = std::get_if<RallyCall>(&request); call && is_known_to_crash(*call)) {
-    requests_.replies().fail(call->call, crashing_request_error(), replica_.position());
   } else {
     if (const auto* cancellation = std::get_if<CancelCall>(&request)) maintenance_.cancel(cancellation->call);
-    return disk_guard_.refuse(request);
+    return false;
   }
   return true;
-}
-
-bool NodeLoop::is_known_to_crash(const RallyCall& call) const {
-  const ApplyGuard* guard = replica_.settings.guard;
-  return guard != nullptr && guard->refuses(static_cast<uint32_t>(call.kind), call.message.view());
 }
 
 void NodeLoop::handle(std::vector<raft::Message>& messages) {

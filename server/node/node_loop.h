@@ -9,7 +9,7 @@
 //                              log loop, transport, snapshotter
 //
 // The core and the state machine share a thread, because on few cores a hand-over for each batch costs more
-// than it gains. Any thread may call mailbox(), view(), report(), is_catching_up(), lacks_data(),
+// than it gains. Any thread may call mailbox(), view(), report(), is_catching_up(), service_state(),
 // published_policy(), monitor(), id() and state_settings().
 #pragma once
 
@@ -71,7 +71,7 @@ class NodeLoop {
   /// The same as other members need it.
   [[nodiscard]] pb::ClusterAnswer report() const { return view_.report(); }
   [[nodiscard]] bool is_catching_up() const { return view_.is_catching_up(); }
-  [[nodiscard]] bool lacks_data() const { return view_.lacks_data(); }
+  [[nodiscard]] ServiceState service_state() const { return view_.service_state(); }
   [[nodiscard]] const PublishedPolicy& published_policy() const { return requests_.published_policy(); }
   [[nodiscard]] const Monitor& monitor() const { return monitor_; }
   [[nodiscard]] NodeId id() const { return replica_.id(); }
@@ -90,6 +90,7 @@ class NodeLoop {
   void keep_size();
   void replicate();
   void serve_reads();
+  void update_freshness();
   void send_replies();
   void run_slices();
   void start_read_tasks();
@@ -126,9 +127,8 @@ class NodeLoop {
     requests_.long_reads().on_task_done(std::move(task), {machine(), {}, replica_.position(), {}});
   }
   void handle(Shutdown&);
-  /// Requests offers each permitted request here first. Returns false if Requests must serve it.
+  /// Handles the requests about members. Returns false for any other.
   bool try_handle(const Request& request);
-  [[nodiscard]] bool is_known_to_crash(const RallyCall& call) const;
 
   // The output of the core.
   void process_output();
@@ -174,7 +174,7 @@ class NodeLoop {
   const std::function<void()> yield_handler_ = [this] { on_yield(); };
   bool busy_ = false;  ///< the last turn has left work for the next
   Instant active_at_;  ///< the start of the last turn or yield
-  Instant leader_seen_at_;
+  Instant agents_checked_at_;
   NodeId last_leader_;
   std::optional<Instant> shutdown_deadline_;
 };

@@ -31,7 +31,7 @@ void NodeLoop::dispatch(raft::Output& output) {
   applier_.enqueue(std::move(output.committed));
   for (const raft::ReadResult& read : output.reads) {
     if (read.status.is_ok())
-      requests_.confirm_read_batch(read.id, read.index);
+      requests_.confirm_read_batch(read.id, read.index, active_at_);
     else
       requests_.retry_read_batch(read.id);
   }
@@ -45,12 +45,9 @@ void NodeLoop::dispatch(raft::Output& output) {
 }
 
 void NodeLoop::write_log(raft::Output& output) {
-  // A member that receives a snapshot lags, although its commit index does not show it.
-  const auto is_chunk = [](const raft::Write& write) { return write.chunk && !write.chunk->data.empty(); };
-  if (std::any_of(output.writes.begin(), output.writes.end(), is_chunk)) applier_.note_lag();
   for (const raft::Write& write : output.writes) applier_.look_ahead(write.entries);
-  // The loop may wait for the disk only if no peer waits for a message from it in the meantime.
-  const bool may_wait = output.messages.empty() && (!replica_.is_leader() || replica_.has_single_voter());
+  // If the disk stalls, the loop must go on sending clients to the other members.
+  const bool may_wait = output.messages.empty() && replica_.is_leader() && replica_.has_single_voter();
   const raft::WriteNumber last = output.writes.back().number;
   const bool is_durable = replica_.callbacks.write(std::move(output.writes), may_wait);
   if (is_durable) replica_.core.step(raft::Persisted{last});

@@ -15,6 +15,8 @@ void PeerMessages::receive(const PeerApp& message) {
     case kLeaseAnswers:
       return requests_.lease_coordinator().on_answers(message.payload, *replica_.machine,
                                                       replica_.position());
+    case kRelayedRenewalAnswers:
+      return requests_.renewal_relay().on_answers(message.payload, replica_.position());
     case kRestartNotice:
       return restart_.on_notice(message.from, message.payload, replica_.now);
     case kMemberCondition:
@@ -36,6 +38,9 @@ void PeerMessages::receive_as_leader(const PeerApp& message) {
       return proposer_.on_forwarded(message.from, message.payload);
     case kLeaseQuestions:
       return requests_.lease_coordinator().on_questions(message.from, message.payload);
+    case kRelayedRenewals:
+      return requests_.take_relayed_renewals(message.from, message.payload,
+                                             {*replica_.machine, replica_.now, replica_.position()});
     case kLighthouseQuestions:
       return lighthouse_leader().on_questions(message.from, message.payload, *replica_.machine, replica_.now);
     case kDigestReport:
@@ -100,6 +105,23 @@ void PeerMessages::send_lease_questions() {
 void PeerMessages::send_lease_answers() {
   for (auto& [to, answers] : requests_.lease_coordinator().take_answers(replica_.applied()))
     replica_.callbacks.send_app(to, kLeaseAnswers, std::move(answers));
+}
+
+void PeerMessages::send_relayed_renewals() {
+  if (!replica_.has_leader()) return;
+  Bytes questions = requests_.renewal_relay().take_questions(replica_.now);
+  if (questions.empty()) return;
+  if (replica_.is_leader()) return receive({replica_.id(), kRelayedRenewals, std::move(questions)});
+  replica_.send_to_leader(kRelayedRenewals, std::move(questions));
+}
+
+void PeerMessages::send_renewal_answers() {
+  for (auto& [to, answers] : requests_.renewal_relay().take_answers()) {
+    if (to == replica_.id())
+      receive({to, kRelayedRenewalAnswers, std::move(answers)});
+    else
+      replica_.callbacks.send_app(to, kRelayedRenewalAnswers, std::move(answers));
+  }
 }
 
 void PeerMessages::send_agent_report() {

@@ -36,6 +36,9 @@ class PeerMessages {
   void send_member_changes();
   void send_lease_questions();
   void send_lease_answers();
+  /// These two carry the messages of the RenewalRelay.
+  void send_relayed_renewals();
+  void send_renewal_answers();
   /// Tells the leader which agents are connected to this member.
   void send_agent_report();
   /// Passes the calls of Lighthouses to the leader. The leader forms quorums and sends its answers.

@@ -26,6 +26,12 @@ bool expects_reply(const Request& request) {
 
 }  // namespace
 
+std::string advise_on_room(const storage::DiskBudget& budget, const std::string& data_dir,
+                           uint64_t needed_bytes, const std::string& purpose) {
+  return budget.describe_need(data_dir, needed_bytes) + " " + purpose +
+         "; free or add space on it, and this member goes on by itself";
+}
+
 void RoomWait::remember(const Backend& node, uint64_t unflushed_bytes) {
   const ClusterView last = node.cluster_view();
   view_.members = last.members;
@@ -67,12 +73,10 @@ bool RoomWait::measure() {
   const uint64_t needed_bytes = budget.floor_bytes() + unflushed_bytes_;
   const bool has_room = budget.free_bytes >= needed_bytes;
   const std::lock_guard lock(mutex_);
-  view_.advice =
-      has_room
-          ? "the disk of " + data_dir_ +
-                " has refused a write for lack of room; check its free space, its inodes and the user's quota"
-          : budget.describe_need(data_dir_, needed_bytes) + " to start; free or add space on it";
-  view_.advice += ", and this member goes on by itself";
+  view_.advice = has_room ? "the disk of " + data_dir_ +
+                                " has refused a write for lack of room; check its free space, its inodes and "
+                                "the user's quota, and this member goes on by itself"
+                          : advise_on_room(budget, data_dir_, needed_bytes, "to start");
   if (budget.is_known())
     view_.files = std::make_shared<FilesView>(FilesView{budget.total_bytes, budget.free_bytes, {}});
   return has_room;
@@ -105,6 +109,7 @@ void RoomWait::submit(std::vector<Request>&& requests) {
 ClusterView RoomWait::cluster_view() const {
   const std::lock_guard lock(mutex_);
   ClusterView view = view_;
+  view.service = service_state();
   view.unhealthy_reason = v3::kWaitsForRoomText;
   view.unhealthy_cause = view.advice_cause = Reason::kDiskFull;
   return view;

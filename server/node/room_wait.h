@@ -4,6 +4,7 @@
 // a failed write or sync has left on the disk, so it is never repeated. The process closes its node, waits,
 // and opens the directory again as after a crash. Meanwhile this class is the backend of the client port:
 // probes see a living process, `status` shows what it needs, and all other calls fail with Unavailable.
+// Clients see the same state and the same errors as at a follower that waits for room (disk_guard.h).
 //
 // The main thread owns it. Any thread may call the methods of Backend.
 #pragma once
@@ -18,6 +19,10 @@
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
+
+/// What a member tells its operator while it waits for room, with or without its node.
+std::string advise_on_room(const storage::DiskBudget& budget, const std::string& data_dir,
+                           uint64_t needed_bytes, const std::string& purpose);
 
 class RoomWait final : public Backend {
  public:
@@ -38,6 +43,9 @@ class RoomWait final : public Backend {
   [[nodiscard]] std::shared_ptr<const auth::Policy> auth_policy() const override { return policy_; }
   [[nodiscard]] uint64_t auth_serial() const override;
   [[nodiscard]] bool is_catching_up() const override { return true; }
+  [[nodiscard]] ServiceState service_state() const override {
+    return {Freshness::kNoRoom, /*sends_away=*/view_.members.size() != 1, /*has_leader=*/false};
+  }
   [[nodiscard]] bool knows_users() const override { return policy_ != nullptr; }
 
  private:

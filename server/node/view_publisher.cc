@@ -5,6 +5,7 @@
 
 #include "server/coordination/cluster_info.h"
 #include "server/node/alarm_log.h"
+#include "server/obs/logging.h"
 #include "server/passwords/stored_users.h"
 #include "server/protocol/errors.h"
 #include "server/state/limit_list.h"
@@ -37,6 +38,13 @@ ViewRole view_role_of(const Replica& replica) {
   if (replica.soft.role != raft::Role::kFollower) return ViewRole::kCandidate;
   return is_learner_by_choice(replica.machine->applied().membership, replica.id()) ? ViewRole::kLearner
                                                                                    : ViewRole::kFollower;
+}
+
+/// A start and a full disk have lines of their own.
+void log_freshness_change(ServiceState before, ServiceState after) {
+  const auto is_logged = [](ServiceState state) { return state.freshness > Freshness::kNoRoom; };
+  if (is_logged(after) && !is_logged(before)) log_warning(describe(after.freshness));
+  if (is_logged(before) && after.is_current()) log_info("this member is current again");
 }
 
 void add_counts(StoreView& store, StateMachine& machine) {
@@ -150,14 +158,8 @@ void ViewPublisher::publish_with_same_members() {
   published_at_ = replica_.now;
   is_catching_up_ = !requests_.readiness().is_ready();
   add_raft_state(counted_);
-  // No other member could serve the clients of a founder.
-  const bool is_founding =
-      replica_.applied().is_zero() && !replica_.machine->applied().membership.voters.empty();
-  const bool awaits_data =
-      (requests_.readiness().state() == Readiness::State::kWithoutData && !is_founding) ||
-      (requests_.incarnation() == 0 && !counted_.snapshot_progress.empty());
-  // In release 0.3.0, a client with one endpoint waited here for its whole timeout.
-  lacks_data_ = awaits_data && replica_.settings.requests.compat > Compat::k0_3;
+  counted_.service = requests_.freshness().state();
+  log_freshness_change(service_.exchange(counted_.service), counted_.service);
   add_traffic(counted_);
   add_store(counted_);
   ++counted_.serial;
@@ -280,7 +282,7 @@ const char* unhealthy_text(Reason cause) {
 }
 
 Reason ViewPublisher::unhealthy_cause() const {
-  if (waits_for_room_) return Reason::kDiskFull;
+  if (requests_.freshness().state().freshness == Freshness::kNoRoom) return Reason::kDiskFull;
   const raft::Membership& membership = replica_.machine->applied().membership;
   if (replica_.machine->founding() == 0 && membership.voters.size() > 1) return Reason::kAwaitsFounders;
   const bool awaits_vote =

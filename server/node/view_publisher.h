@@ -1,8 +1,8 @@
 // ViewPublisher: keeps the node loop's statistics, and publishes a ClusterView for other threads. Status
 // pages, health checks and metrics read that copy, so they work even while the loop is blocked.
 //
-// Owned by the node loop. Any thread may call view(), report(), is_catching_up() and lacks_data(); only the
-// loop's thread may call the other methods.
+// Owned by the node loop. Any thread may call view(), report(), is_catching_up() and service_state(); only
+// the loop's thread may call the other methods.
 #pragma once
 
 #include <atomic>
@@ -27,7 +27,7 @@ class ViewPublisher {
   [[nodiscard]] pb::ClusterAnswer report() const;
   /// True until this member is ready (server/requests/readiness.h).
   [[nodiscard]] bool is_catching_up() const { return is_catching_up_; }
-  [[nodiscard]] bool lacks_data() const { return lacks_data_; }
+  [[nodiscard]] ServiceState service_state() const { return service_; }
   /// Must be called when the membership or a registration has changed.
   void publish();
   void publish_if_due() {
@@ -39,10 +39,9 @@ class ViewPublisher {
   /// Shows health checks that the loop is making progress.
   void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
 
-  void set_disk_advice(std::string text, bool waits_for_room) {
+  void set_disk_advice(std::string text) {
     counted_.advice_cause = text.empty() ? Reason::kNone : Reason::kDiskFull;
     counted_.advice = std::move(text);
-    waits_for_room_ = waits_for_room;
   }
 
   void count_requests(const std::vector<Request>& batch);
@@ -79,11 +78,10 @@ class ViewPublisher {
   Instant published_at_;
   std::optional<Instant> defragmenting_since_;
   bool was_ready_ = false;
-  bool waits_for_room_ = false;
 
   std::atomic<int64_t> active_at_us_{0};
   std::atomic<bool> is_catching_up_{false};
-  std::atomic<bool> lacks_data_{false};
+  std::atomic<ServiceState> service_;
   mutable std::mutex mutex_;
   ClusterView published_;  ///< guarded by mutex_, like the following
   struct {

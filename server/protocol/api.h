@@ -29,6 +29,7 @@
 #include "raft/base/units.h"
 #include "rendezvous/method.h"
 #include "server/obs/histogram.h"
+#include "server/protocol/freshness.h"
 #include "server/protocol/memory_account.h"
 #include "server/state/v3_kinds.h"
 #include "storage/auth/caller.h"
@@ -117,13 +118,23 @@ struct V3Read {
 };
 
 /// One renewal; answered with an encoded LeaseKeepAliveResponse (TTL 0 = no such lease), in the order of the requests.
-struct V3KeepAlive { Call call; int64_t lease = 0; };
+struct V3KeepAlive {
+  Call call;
+  int64_t lease = 0;
+  /// False for the waiter of a lock. It must not keep its place at a member that cannot tell it of its turn.
+  bool may_be_relayed = false;
+};
 
 /// A stream of watches: opened by its first WatchMessage, ended by CancelCall. Answers are Reply::watch.
 struct V3WatchMessage { Call call; std::unique_ptr<google::protobuf::Message> message; };  ///< an etcdserverpb.WatchRequest
 /// The stream's own queue is full (false), or has drained (true): the node holds its events back meanwhile and reads
 /// them from history later.
-struct V3WatchFlow { Call call; bool open = true; };
+struct V3WatchFlow {
+  Call call;
+  bool open = true;
+  /// The client should go to another member. Its watchers get a progress notification, and then the stream gets an error.
+  bool sends_away = false;
+};
 
 /// A call of our own API, rallypoint.v1; `message` is the request's wire form, validated. Answered with the encoded response.
 /// It may be held until there is something to answer (rendezvous/part.h): with no `timeout`, as long as its client stays.
@@ -288,6 +299,7 @@ struct ClusterView {
   uint64_t v2_watchers = 0;
   bool has_client_data = false;      ///< a client has written something since the founding
   uint64_t serial = 0;               ///< grows with each new picture
+  ServiceState service;
   /// Empty = healthy. Otherwise why this member can't serve, e.g. "data directory is damaged".
   std::string unhealthy_reason;
   /// The reasons of `unhealthy_reason` and `advice`, if they have one.
@@ -346,8 +358,8 @@ class Backend {
   [[nodiscard]] virtual uint64_t auth_serial() const { return 0; }
   /// True until a new, wiped or restarted member is ready. It may lack users meanwhile. It takes no lock.
   [[nodiscard]] virtual bool is_catching_up() const { return false; }
-  /// True while a member that has just started waits for the cluster's data, which may take minutes. Any thread may call it.
-  [[nodiscard]] virtual bool lacks_data() const { return false; }
+  /// Whether this member is current. It takes no lock.
+  [[nodiscard]] virtual ServiceState service_state() const { return {}; }
   /// False while the data directory cannot be opened, so that nobody knows whether authentication is on.
   [[nodiscard]] virtual bool knows_users() const { return true; }
   /// Starts Doctor.Examine without the node loop. One Reply follows, with Bytes or a Status. False if the backend has no doctor.

@@ -80,6 +80,7 @@ class AccessVisitor {
   Status operator()(WaitingRead::LeaseQuestionId) const { return Status::ok(); }
   Status operator()(WaitingRead::GatedRequestId) const { return Status::ok(); }
   Status operator()(WaitingRead::LighthouseConfirmation) const { return Status::ok(); }
+  Status operator()(WaitingRead::FreshnessProbe) const { return Status::ok(); }
 
  private:
   [[nodiscard]] AccessRules rules(const Call& call) const { return {machine_, call.caller}; }

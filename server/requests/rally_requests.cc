@@ -140,8 +140,9 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
     open.long_grace = request_of<v1::WatchRequest>(open.request, rendezvous::Kind::kWatch).long_grace();
     agents_.held(open.agent, now);
   }
-  if (!has_leader_ && allows_stale_answer(open.request))
+  if (!service_.has_leader && allows_stale_answer(open.request))
     return move_to_long_reads(open, context, /*is_stale=*/true);
+  if (must_leave(open, context.machine)) return redirect(open, context);
   // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
   if (open.request.logged && check_version(open.request, context.machine).is_ok())
     return propose(open, context);
@@ -430,32 +431,32 @@ Instant RallyRequests::next_deadline() const {
   return parked_by_deadline_.empty() ? kNever : parked_by_deadline_.begin()->first;
 }
 
-void RallyRequests::redirect_agents(Instant since, const StateMachine& machine, Instant now,
-                                    const RaftPosition& at) {
-  if (now - since < liveness::kLeaderlessMin) return;
+void RallyRequests::send_away(const RequestContext& context) {
+  if (!service_.sends_away && lag_ < liveness::kLeaderlessMin) return;
   for (auto it = calls_.begin(); it != calls_.end();) {
     OpenCall& open = (it++)->second;
-    if (!open.agent.empty() && now - since >= leaderless_limit(open, machine))
-      redirect(open, "this member knows of no leader; ask another one", now, at);
+    if (must_leave(open, context.machine)) redirect(open, context);
   }
 }
 
-void RallyRequests::redirect_movable_calls(Instant now, const RaftPosition& at) {
-  for (auto it = calls_.begin(); it != calls_.end();) {
-    OpenCall& open = (it++)->second;
-    // This member may lack the end of a round, so it must not keep an agent from reaching its fence.
-    const bool is_heartbeat = !open.agent.empty() && open.request.kind == rendezvous::Kind::kWatch;
-    if (open.request.movable || is_heartbeat)
-      redirect(open, "this member is behind the others; ask another one", now, at);
-  }
+/// An agent's limits hold whatever the election timeout is, and also if it has no other member to go to.
+bool RallyRequests::must_leave(const OpenCall& open, const StateMachine& machine) const {
+  const bool can_move = open.request.movable && service_.sends_away;
+  if (open.agent.empty()) return can_move;
+  // The other members may have no leader either, so the agent stays for as long as its seat is safe.
+  if (!service_.has_leader || service_.freshness == Freshness::kNoContact)
+    return lag_ >= liveness::kLeaderlessMin && lag_ >= leaderless_limit(open, machine);
+  // This member may lack the end of a round, so it must not keep an agent from reaching its fence.
+  return can_move || (open.request.kind == rendezvous::Kind::kWatch && lag_ >= liveness::kLeaderlessMax);
 }
 
-void RallyRequests::redirect(OpenCall& open, const char* reason, Instant now, const RaftPosition& at) {
-  const bool is_pending_write = open.request.logged && open.state == State::kProposed;
-  queues_.replies.fail(open.request.call,
-                       {is_pending_write ? Code::kOutcomeUnknown : Code::kUnavailable, reason}, at);
+void RallyRequests::redirect(OpenCall& open, const RequestContext& context) {
+  const char* const text = service_.has_leader ? "this member is behind the others; ask another one"
+                                               : "this member knows of no leader; ask another one";
+  const Code code = open.state == State::kProposed ? Code::kOutcomeUnknown : Code::kUnavailable;
+  queues_.replies.fail(open.request.call, {code, text, Reason::kNotCurrent}, context.at);
   // If this answer is lost, the agent needs the whole silence limit to reach its fence.
-  close(open, now, AgentLiveness::End::kAnswered);
+  close(open, context.now, AgentLiveness::End::kAnswered);
 }
 
 RallyRequests::OpenCall* RallyRequests::find(Call call) {

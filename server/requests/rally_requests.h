@@ -74,14 +74,13 @@ class RallyRequests {
   /// When expire() has work next.
   [[nodiscard]] Instant next_deadline() const;
 
-  /// Without a leader, the calls that allow it get stale answers.
-  void set_has_leader(bool has_leader) { has_leader_ = has_leader; }
-  /// This member has had no leader since `since`, so it cannot report its agents as alive. Fails their calls
-  /// early enough for them to reach another member.
-  void redirect_agents(Instant since, const StateMachine& machine, Instant now, const RaftPosition& at);
-  /// This member does not apply committed entries, for example because its disk hangs. Fails the calls whose
-  /// clients can use another member, and the watches of all agents.
-  void redirect_movable_calls(Instant now, const RaftPosition& at);
+  /// Without a leader, the calls that allow it get stale answers. `lag` is that of the FreshnessTracker.
+  void set_service(ServiceState state, Duration lag) {
+    service_ = state;
+    lag_ = lag;
+  }
+  /// Ends the calls that must not stay at a member in that state.
+  void send_away(const RequestContext& context);
 
  private:
   enum class State : uint8_t { kExecuting, kConfirming, kProposed, kParked };
@@ -111,13 +110,14 @@ class RallyRequests {
   /// Lets the read wait for its connection's turn and for memory. It is evaluated then.
   void move_to_long_reads(OpenCall& open, const RequestContext& context, bool is_stale = false);
   void reply(OpenCall& open, rendezvous::Answer answer, const RequestContext& context);
-  void redirect(OpenCall& open, const char* reason, Instant now, const RaftPosition& at);
+  void redirect(OpenCall& open, const RequestContext& context);
   void close(OpenCall& open, Instant now, AgentLiveness::End how);
 
   void note_cluster_time(const RequestContext& context);
   OpenCall* find(Call call);
   [[nodiscard]] Instant step_deadline(const OpenCall& open, Instant now) const;
   [[nodiscard]] static WriteKey write_key(const OpenCall& open, Instant now);
+  [[nodiscard]] bool must_leave(const OpenCall& open, const StateMachine& machine) const;
   [[nodiscard]] static Duration leaderless_limit(const OpenCall& open, const StateMachine& machine);
 
   Settings settings_;
@@ -136,7 +136,8 @@ class RallyRequests {
   std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;
   FairQueue<uint64_t> paused_;
   bool is_retry_due_ = false;
-  bool has_leader_ = true;
+  ServiceState service_;
+  Duration lag_;
   std::set<std::pair<Instant, uint64_t>> parked_by_deadline_;  ///< without those at kNever
 };
 

@@ -90,6 +90,11 @@ class ReadIndexBatches {
     std::vector<Read> expired;
     for (auto it = reads_.find_expired(now); it != reads_.end(); it = reads_.find_expired(now))
       expired.push_back(reads_.take(it));
+    // A member that applies nothing would otherwise keep the batches of all its expired reads.
+    const uint64_t oldest = reads_.empty() ? reads_.next_number() : reads_.begin()->first;
+    if (!expired.empty())
+      std::erase_if(batches_,
+                    [&](const auto& entry) { return entry.second.index && entry.second.end <= oldest; });
     return expired;
   }
 

@@ -45,10 +45,14 @@ struct WaitingRead {
   struct GatedRequestId {
     uint64_t id;
   };
+  /// Refers to a probe of the FreshnessTracker.
+  struct FreshnessProbe {
+    Instant asked;
+  };
 
   Call call;  ///< empty if the owner of the id handles cancellation
   std::variant<V2Read, V2Write, V3Read, V3KeepAlive, RallyCallId, LeaseQuestionId, GatedRequestId,
-               LighthouseConfirmation>
+               LighthouseConfirmation, FreshnessProbe>
       request;
   Instant deadline;
 };

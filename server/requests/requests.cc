@@ -22,19 +22,6 @@ struct ByRequestKind : Handlers... {
 template <class... Handlers>
 ByRequestKind(Handlers...) -> ByRequestKind<Handlers...>;
 
-template <class AnyRequest>
-size_t message_bytes_of(const AnyRequest& request) {
-  size_t bytes = 0;
-  if constexpr (requires { request.message.size(); }) bytes += request.message.size();
-  if constexpr (std::is_same_v<AnyRequest, V3Read>)
-    bytes += request.message ? request.message->ByteSizeLong() : 0;
-  if constexpr (requires { request.request.path; }) bytes += request.request.path.size();
-  if constexpr (requires { request.request.value; })
-    bytes +=
-        request.request.value.size() + (request.request.prev_value ? request.request.prev_value->size() : 0);
-  return bytes;
-}
-
 V3Requests::Settings with_planted_bug(V3Requests::Settings settings) {
   if (RALLY_SERVER_BUG(kQuotaUnchecked)) settings.quota_bytes = INT64_MAX;
   return settings;
@@ -42,7 +29,7 @@ V3Requests::Settings with_planted_bug(V3Requests::Settings settings) {
 
 }  // namespace
 
-Requests::Requests(NodeId self, const Limits& limits)
+Requests::Requests(NodeId self, const Limits& limits, Duration election_timeout)
     : self_(self),
       limits_(limits),
       queues_(self, limits.v3.reads),
@@ -52,7 +39,8 @@ Requests::Requests(NodeId self, const Limits& limits)
       v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max, limits.memory_quota_bytes}, queues_),
       v3_(self, with_planted_bug(limits.v3), queues_, lease_coordinator_, renewals_),
       rally_({limits.v3.timeout, limits.memory_quota_bytes, limits.keeps_store_keys, limits.compat}, queues_,
-             agents_) {}
+             agents_),
+      freshness_(election_timeout) {}
 
 void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {
   follow_policy(context);
@@ -65,8 +53,7 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
   const RequestContext context{machine, now, at};
   for (Request& request : batch) {
     yield_point();
-    if (refuse_for_memory(request, at)) continue;
-    if (gate_.admit(request, context)) admit(std::move(request), context, clock);
+    if (checks_.pass(request, context)) admit(std::move(request), context, clock);
   }
   renewals_.tick(now);
 }
@@ -74,16 +61,13 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
 void Requests::take_reads(std::vector<Request>&& reads, const RequestContext& context,
                           const v2::Clock& clock) {
   for (Request& read : reads)
-    if (!refuse_for_memory(read, context.at) && gate_.admit(read, context))
-      admit(std::move(read), context, clock);
+    if (checks_.pass(read, context)) admit(std::move(read), context, clock);
   queues_.long_reads.end_turn();
   queues_.replies.flush();
 }
 
 void Requests::admit(Request&& request, const RequestContext& context, const v2::Clock& clock) {
   if (interceptor_ && interceptor_(request)) return;
-  if (const auth::Policy& policy = context.machine.auth().policy(); policy.enabled)
-    std::visit([&](auto& any) { any.call.user = policy.user_id_of(any.call.caller); }, request);
   const ByRequestKind handlers{
       [&](V2Write& write) {
         if (RALLY_SERVER_BUG(kV2CompareUnconfirmed))
@@ -102,13 +86,19 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
         if (RALLY_SERVER_BUG(kReadUnconfirmed)) read.linearizable = false;
         v3_.admit(std::move(read), context, clock);
       },
-      [&](V3KeepAlive& renewal) { v3_.admit(renewal, context); },
+      [&](V3KeepAlive& renewal) {
+        if (!is_relayed(renewal, freshness_, context.machine)) return v3_.admit(renewal, context);
+        relay_.ask(renewal, context.now + limits_.v3.timeout);
+      },
       [&](V3WatchMessage& message) { v3_.admit(message, context); },
       [&](V3Snapshot& snapshot) {
         if (RALLY_SERVER_BUG(kOldDumpShared)) return v3_.snapshots().add(snapshot.call, {});
         v3_.admit(snapshot, context);
       },
-      [&](V3WatchFlow& flow) { v3_.set_flow(flow); },
+      [&](V3WatchFlow& flow) {
+        if (!flow.sends_away) return v3_.set_flow(flow);
+        v3_.send_watch_away(flow.call, context);
+      },
       [&](V3More& more) { v3_.resume(more.call); },
       [&](RallyCall& call) {
         if (rendezvous::method_of(call.kind).handler == rendezvous::Handler::kLighthouse)
@@ -121,26 +111,25 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
   std::visit(handlers, request);
 }
 
-bool Requests::refuse_for_memory(const Request& request, const RaftPosition& at) {
-  const Call call = std::visit([](const auto& any) { return any.call; }, request);
-  if (!call.account.is_above_share(Pool::kWaiting) && call.account.excess(Pool::kWaiting) == 0) return false;
-  const auto* rally = std::get_if<RallyCall>(&request);
-  const size_t bytes = std::visit([](const auto& any) { return message_bytes_of(any); }, request);
-  if (call.account.admits(Pool::kWaiting, bytes) || (rally && rally->has_waited_for_memory)) return false;
-  // The number of open calls bounds small reads. Writes stay when their calls end.
-  const bool is_write =
-      rally ? rally->logged
-            : std::holds_alternative<V2Write>(request) || std::holds_alternative<V3Write>(request);
-  if (!is_write && bytes < MemoryPlan::kSmallRequestBytes) return false;
-  // Agents and workers retry after Unavailable, and exit after any other code.
-  const Status status = rally ? Status::unavailable("too many writes wait for a majority")
-                              : Status::of(Reason::kTooManyRequests);
-  queues_.replies.fail(call, status, at);
-  return true;
+void Requests::probe_freshness(Instant now) {
+  if (freshness_.take_probe_due(now))
+    queues_.reads.add({{}, WaitingRead::FreshnessProbe{now}, now + limits_.request_timeout},
+                      /*is_poll=*/true);
+}
+
+void Requests::update_freshness(const FreshnessTracker::Facts& facts, Instant now) {
+  freshness_.update(facts, now);
+  rally_.set_service(freshness_.state(), freshness_.lag());
+}
+
+void Requests::take_relayed_renewals(NodeId from, const Bytes& questions, const RequestContext& context) {
+  for (const V3KeepAlive& renewal : relay_.on_questions(from, questions)) v3_.admit(renewal, context);
+  renewals_.tick(context.now);
 }
 
 void Requests::cancel(const CancelCall& request, Instant now) {
   gate_.cancel(request.call);
+  relay_.cancel(request.call);
   lighthouse_calls_.cancel(request.call);
   if (!RALLY_SERVER_BUG(kVanishedClientStays)) v3_.cancel(request.call);
   rally_.cancel(request.call, now,
@@ -150,6 +139,7 @@ void Requests::cancel(const CancelCall& request, Instant now) {
 void Requests::leader_changed() {
   queues_.proposals.again();
   lease_coordinator_.leader_changed();
+  relay_.leader_changed();
   agents_.report_all();
   lighthouse_calls_.leader_changed();
 }
@@ -189,9 +179,11 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
           rally_.execute_read(call.id, context);
         },
         [&](WaitingRead::GatedRequestId gated) {
-          if (auto request = gate_.execute_read(gated.id, context))
+          auto request = gate_.execute_read(gated.id, context);
+          if (request && checks_.pass(*request, context, /*has_waited=*/true))
             admit(std::move(*request), context, clock);
         },
+        [&](WaitingRead::FreshnessProbe probe) { freshness_.on_probe_applied(probe.asked); },
         [&](WaitingRead::LighthouseConfirmation confirmation) {
           lighthouse_leader_.confirmed(confirmation.number);
         },
@@ -293,6 +285,7 @@ void Requests::expire(Instant now, const RaftPosition& at) {
     write_timed_out({call, Proposals::Kind::kV3}, /*was_proposed=*/false, now, at);
   for (const WaitingRead& read : queues_.reads.take_expired(now)) read_timed_out(read, now, at);
   lease_coordinator_.expire(now, at);
+  relay_.expire(now, at);
   rally_.expire(now, at);
   lighthouse_calls_.expire(now, at);
 }
@@ -333,6 +326,7 @@ bool Requests::write_timed_out(const Proposals::Waiter& waiter, bool was_propose
 }
 
 void Requests::read_timed_out(const WaitingRead& read, Instant now, const RaftPosition& at) {
+  if (std::holds_alternative<WaitingRead::FreshnessProbe>(read.request)) return;
   ++reads_timed_out_;
   // LeaseCoordinator::expire() ends its own questions.
   if (std::holds_alternative<WaitingRead::LeaseQuestionId>(read.request)) return;
@@ -359,7 +353,7 @@ void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition
 void Requests::flush() {
   queues_.long_reads.end_turn();
   rally_.end_turn();
-  v3_.flush_watches();
+  v3_.flush_watches(freshness_.state().freshness);
   queues_.replies.flush();
 }
 

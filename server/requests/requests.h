@@ -7,7 +7,7 @@
 //             +--> [reads: wait for a read index] --> execute_read() --> [long_reads] --+
 //             +-- serializable -----------------------^                  (if large)
 //
-// Before admit(), the AccessGate checks the permissions and whether this member is ready.
+// Before admit(), a request passes the RequestChecks.
 // The queues in brackets are in RequestQueues. A call leaves them early by cancel() or at its deadline.
 // Writes and reads are retried after an election, so a client sees a pause and not an error. A write is
 // applied once however often it is proposed (server/state/sessions.h).
@@ -25,11 +25,13 @@
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
 #include "server/coordination/lighthouse_leader.h"
+#include "server/coordination/renewal_relay.h"
 #include "server/protocol/api.h"
 #include "server/requests/access_gate.h"
 #include "server/requests/lighthouse_calls.h"
 #include "server/requests/published_policy.h"
 #include "server/requests/rally_requests.h"
+#include "server/requests/request_checks.h"
 #include "server/requests/request_queues.h"
 #include "server/requests/v2_requests.h"
 #include "server/requests/v3_requests.h"
@@ -49,13 +51,13 @@ class Requests {
     bool keeps_store_keys = false;  ///< --keep-store-keys
     Compat compat = Compat::kNone;  ///< --compat
   };
-  Requests(NodeId self, const Limits& limits);
+  Requests(NodeId self, const Limits& limits, Duration election_timeout = Duration::seconds(1));
 
   /// Called once, when this process's registration has been applied. No write is proposed before that.
   void set_incarnation(uint64_t incarnation) { queues_.proposals.set_incarnation(incarnation); }
   [[nodiscard]] uint64_t incarnation() const { return queues_.proposals.incarnation(); }
 
-  /// Sees each request that has passed the gate, and returns true if it has handled it. It must handle
+  /// Sees each request that has passed the checks, and returns true if it has handled it. It must handle
   /// ChangeMember, V3MoveLeader and V3Defragment.
   using Interceptor = std::function<bool(const Request&)>;
   void set_interceptor(Interceptor interceptor) { interceptor_ = std::move(interceptor); }
@@ -63,6 +65,15 @@ class Requests {
   /// Must be called once before clients connect, and before `core` takes a step.
   void start(const raft::Config& config, const raft::Core& core, const RequestContext& context);
   [[nodiscard]] const Readiness& readiness() const { return readiness_; }
+  RequestChecks& checks() { return checks_; }
+
+  [[nodiscard]] const FreshnessTracker& freshness() const { return freshness_; }
+  /// Starts the next probe of the FreshnessTracker if it is due.
+  void probe_freshness(Instant now);
+  /// Decides whether this member is current. Call it after serve_reads().
+  void update_freshness(const FreshnessTracker::Facts& facts, Instant now);
+  /// At the leader: renews the leases of another member's clients.
+  void take_relayed_renewals(NodeId from, const Bytes& questions, const RequestContext& context);
 
   /// If users or roles have changed, publishes them and ends the calls that have lost a permission. start(),
   /// applied() and state_replaced() call it.
@@ -87,7 +98,10 @@ class Requests {
 
   /// Returns the id under which to request a read index for the new reads, or 0 if none is due.
   uint64_t start_read_batch(Instant now) { return queues_.reads.start_batch(now); }
-  void confirm_read_batch(uint64_t id, Index index) { queues_.reads.confirm(id, index); }
+  void confirm_read_batch(uint64_t id, Index index, Instant now) {
+    queues_.reads.confirm(id, index);
+    freshness_.on_read_index(now);
+  }
   /// Raft has refused this read index. Its reads wait for the next one.
   void retry_read_batch(uint64_t id) { queues_.reads.retry_batch(id); }
   /// Executes reads whose read index has been applied.
@@ -120,6 +134,7 @@ class Requests {
   [[nodiscard]] const V3Requests& v3() const { return v3_; }
   RallyRequests& rally() { return rally_; }
   LeaseCoordinator& lease_coordinator() { return lease_coordinator_; }
+  RenewalRelay& renewal_relay() { return relay_; }
   AgentLiveness& agent_liveness() { return agents_; }
   LighthouseCalls& lighthouse_calls() { return lighthouse_calls_; }
   LighthouseLeader& lighthouse_leader() { return lighthouse_leader_; }
@@ -146,8 +161,6 @@ class Requests {
 
  private:
   void admit(Request&& request, const RequestContext& context, const v2::Clock& clock);
-  /// Fails the request and returns true if the waiting pool has no room for it.
-  bool refuse_for_memory(const Request& request, const RaftPosition& at);
   void cancel(const CancelCall& request, Instant now);
   void write_applied(const Proposals::Waiter& waiter, Effects::Answer& answer, const RequestContext& context);
   void write_applied_by_snapshot(const Proposals::Waiter& waiter, const RequestContext& context);
@@ -162,6 +175,7 @@ class Requests {
   RequestQueues queues_;
   LeaseCoordinator lease_coordinator_;  ///< at cluster version 1
   LeaseRenewals renewals_;              ///< from cluster version 2 on
+  RenewalRelay relay_{self_, limits_.session, queues_.replies};
   AgentLiveness agents_;
   V2Requests v2_;
   V3Requests v3_;
@@ -170,6 +184,8 @@ class Requests {
   LighthouseLeader lighthouse_leader_{queues_.proposals};
   Readiness readiness_;
   AccessGate gate_{queues_, v3_, readiness_};
+  FreshnessTracker freshness_;
+  RequestChecks checks_{{queues_, gate_, v2_, v3_, readiness_, freshness_}};
   PublishedPolicy policy_;
   Interceptor interceptor_;
   uint64_t keyless_reads_ = 0;

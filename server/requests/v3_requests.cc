@@ -28,8 +28,6 @@ V3Requests::V3Requests(NodeId self, const Settings& settings, RequestQueues& que
       snapshots_(queues.replies) {}
 
 void V3Requests::admit(V3Write&& write, const RequestContext& context) {
-  if (Status status = writes_.enforce_quota(write, context); !status.is_ok())
-    return queues_.replies.fail(write.call, std::move(status), context.at);
   const Instant until = deadline(write.timeout, context.now);
   writes_.propose(std::move(write), until, context);
 }

@@ -66,7 +66,11 @@ class V3Requests {
   void resume(Call call);
   /// Answers the progress requests of watch streams.
   void answer_progress(const StateMachine& machine, const RaftPosition& at);
-  void flush_watches() { watches_.flush(queues_.replies); }
+  /// Tells the watchers of the stream where they can resume. The next flush_watches() then ends it.
+  void send_watch_away(Call call, const RequestContext& context) {
+    watches_.send_away(call, context.machine.v3().keyspace(), header(context.at), context.now);
+  }
+  void flush_watches(Freshness freshness) { watches_.flush(queues_.replies, freshness); }
   SnapshotStreams& snapshots() { return snapshots_; }
   void snapshot_part(SnapshotPart&& part, const StateMachine& machine, Instant now, const RaftPosition& at);
 

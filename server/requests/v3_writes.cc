@@ -81,9 +81,6 @@ std::string encode_write_command(const pb::V3Write& body, std::string_view reque
 void V3Writes::propose(V3Write&& write, Instant deadline, const RequestContext& context) {
   if (!write.temporary_key.empty()) drop_wide_final_ranges(write, context.machine.v3().keyspace());
   const WriteTraits traits = traits_of(write);
-  if (queues_.proposals.refuse_at_once(write.call, write.message.size(), deadline, traits))
-    return queues_.replies.fail(
-        write.call, Status::of(Reason::kTooManyRequests).with_reason(Reason::kOverloaded), context.at);
   pb::V3Write body;
   body.set_kind(static_cast<uint32_t>(write.kind));
   if (!write.secret.empty()) body.set_secret(write.secret);
@@ -182,32 +179,6 @@ void V3Writes::delete_temporary_key(const std::string& key, std::string_view txn
   unchanged.set_mod_revision(creation.header().revision());
   txn.add_success()->mutable_request_delete_range()->set_key(key);
   propose_internal(V3WriteKind::kTxn, txn, now);
-}
-
-bool V3Writes::exceeds_quota(const V3Write& write, const V3State& state) const {
-  if (state.keyspace().has_room(static_cast<int64_t>(write.message.size()), settings_.quota_bytes))
-    return false;
-  if (write.kind != V3WriteKind::kTxn)
-    return write.kind == V3WriteKind::kPut || write.kind == V3WriteKind::kLeaseGrant;
-  etcdserverpb::TxnRequest txn;
-  return parse_v3_message(write.message.view(), txn) && V3State::puts_something(txn);
-}
-
-Status V3Writes::enforce_quota(const V3Write& write, const RequestContext& context) {
-  if (!exceeds_quota(write, context.machine.v3())) return Status::ok();
-  // A retry must get its kept answer, even if its first try has filled the quota.
-  const uint64_t owner = context.machine.auth().policy().owner_of(write.call.caller);
-  const bool may_be_retry = !write.idempotency_key.empty() &&
-                            (write.session.first_sent.us != 0 ||
-                             context.machine.v3().kept_answers().has(write.idempotency_key, owner));
-  // A put that its own quota refuses must not raise the alarm for everybody.
-  const bool may_have_quota =
-      write.kind != V3WriteKind::kLeaseGrant && !context.machine.quotas().all().empty();
-  const bool is_checked_in_log = context.machine.cluster_version() >= since::kQuotas;
-  if (is_checked_in_log && (may_be_retry || may_have_quota)) return Status::ok();
-  // Below version 5, it is the alarm that refuses a retry without a kept answer.
-  raise_quota_alarm(context);
-  return may_be_retry ? Status::ok() : Status::of(Reason::kNoSpace);
 }
 
 void V3Writes::raise_quota_alarm(const RequestContext& context) {

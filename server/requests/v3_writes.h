@@ -1,4 +1,4 @@
-// V3Writes: the v3 writes of this member from their proposal until their answer, and the storage quota.
+// V3Writes: the v3 writes of this member from their proposal until their answer, and the quota's alarm.
 //
 // A large answer is built in slices by LongReads. A write that visits many keys, or reads rows that are not
 // cached, first waits in WideWrites.
@@ -29,10 +29,9 @@ class V3Writes {
   V3Writes(NodeId self, const Settings& settings, RequestQueues& queues)
       : self_(self), settings_(settings), queues_(queues) {}
 
-  /// Returns ResourceExhausted and raises the NOSPACE alarm if the write would exceed the quota. From cluster
-  /// version 5 on, the state machine checks the writes that pass here again, in log order.
-  Status enforce_quota(const V3Write& write, const RequestContext& context);
-  /// At the leader: clears the alarm that enforce_quota() has raised, if there is room again.
+  /// Proposes the alarm NOSPACE, unless it is raised already.
+  void raise_quota_alarm(const RequestContext& context);
+  /// At the leader: clears that alarm if there is room again.
   void clear_quota_alarm(const StateMachine& machine, Instant now);
 
   void propose(V3Write&& write, Instant deadline, const RequestContext& context);
@@ -47,8 +46,6 @@ class V3Writes {
   void answer_physical_compactions(const StateMachine& machine);
 
  private:
-  [[nodiscard]] bool exceeds_quota(const V3Write& write, const V3State& state) const;
-  void raise_quota_alarm(const RequestContext& context);
   [[nodiscard]] bool is_nearly_full(const StateMachine& machine) const;
   void propose_alarm(etcdserverpb::AlarmRequest::AlarmAction action, Instant now);
   void delete_temporary_key(const std::string& key, std::string_view txn_response, Instant now);

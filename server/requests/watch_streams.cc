@@ -24,7 +24,14 @@ void WatchStreams::close(Call call) {
   stream_of_call_.erase(it);
 }
 
-void WatchStreams::flush(Replies& replies) {
+void WatchStreams::send_away(Call call, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header,
+                             Instant now) {
+  if (const auto it = stream_of_call_.find(call_key(call)); it != stream_of_call_.end())
+    hub_.note_progress(it->second, keyspace, header, now);
+  sent_away_.push_back(call);
+}
+
+void WatchStreams::flush(Replies& replies, Freshness freshness) {
   for (watch::StreamOutput& output : hub_.take_output()) {
     const auto it = call_of_stream_.find(output.stream);
     if (it == call_of_stream_.end()) continue;
@@ -42,6 +49,9 @@ void WatchStreams::flush(Replies& replies) {
     }
     replies.add(it->second, std::move(reply));
   }
+  // The member may have recovered since the net loop's request.
+  if (freshness == Freshness::kCurrent) freshness = Freshness::kBehind;
+  for (const Call& call : std::exchange(sent_away_, {})) replies.fail(call, not_current_error(freshness), {});
 }
 
 bool WatchStreams::has_room(watch::StreamId stream) const {

@@ -6,6 +6,7 @@
 
 #include <map>
 #include <unordered_map>
+#include <vector>
 
 #include "server/calls/replies.h"
 #include "server/calls/waiting_calls.h"
@@ -22,8 +23,10 @@ class WatchStreams final : private watch::OutputMeter {
   /// Pauses or resumes the events of a stream. Unknown calls are ignored, also by close().
   void set_flow(Call call, bool is_open);
   void close(Call call);
-  /// Moves the hub's output into the replies.
-  void flush(Replies& replies);
+  /// Notifies the watchers of their progress, so that a compaction does not cancel them at the next member.
+  void send_away(Call call, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  /// Moves the hub's output into the replies, and then ends the streams that were sent away.
+  void flush(Replies& replies, Freshness freshness);
 
   [[nodiscard]] const std::unordered_map<watch::StreamId, Call>& calls() const { return call_of_stream_; }
   watch::WatchHub& hub() { return hub_; }
@@ -38,6 +41,7 @@ class WatchStreams final : private watch::OutputMeter {
   watch::StreamId next_stream_ = 1;
   std::map<CallKey, watch::StreamId> stream_of_call_;
   std::unordered_map<watch::StreamId, Call> call_of_stream_;
+  std::vector<Call> sent_away_;  ///< since the last flush()
 };
 
 }  // namespace rallypoint::server

@@ -44,6 +44,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   virtual void on_ready(ReadySockets::Ready ready) { (void)ready; }
   /// The node that it speaks to hangs.
   virtual void on_hang() {}
+  /// Called at each tick while the member sends its clients away.
+  virtual void on_not_current(ServiceState /*state*/) {}
   /// The server will stop soon. Open requests go on, and the client is told to send its next ones elsewhere.
   virtual void on_stop_soon() {}
   /// What a stop would cut off now. Watches and other calls that wait for other clients do not count.

@@ -70,6 +70,10 @@ void GrpcCall::wake_after(Duration delay) {
   core_.schedule(wake_at_, stream_);
 }
 
+ReturningCalls* GrpcCall::returning_calls() { return &core_.returning_calls_; }
+
+Instant GrpcCall::now() const { return core_.host_.now(); }
+
 const ClientPeer& GrpcCall::peer() const { return core_.host_.peer(); }
 
 Backend& GrpcCall::backend() { return core_.host_.backend(); }

@@ -32,6 +32,8 @@ class GrpcCall final : public Rpc {
   [[nodiscard]] std::string_view metadata(std::string_view name) const override;
   [[nodiscard]] Duration time_left() const override;
   void wake_after(Duration delay) override;
+  [[nodiscard]] ReturningCalls* returning_calls() override;
+  [[nodiscard]] Instant now() const override;
   Backend& backend() override;
   [[nodiscard]] const ClientPeer& peer() const override;
   [[nodiscard]] Account account() const override;

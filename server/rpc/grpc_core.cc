@@ -504,6 +504,12 @@ void GrpcCore::stop(const char* why) {
   retired_.clear();
 }
 
+void GrpcCore::on_not_current(ServiceState state) {
+  for (auto& [stream, call] : calls_)
+    if (call->handler_ != nullptr) call->handler_->on_not_current(state);
+  retired_.clear();
+}
+
 void GrpcCore::give_up(uint32_t error_code, std::string_view reason) {
   nghttp2_submit_goaway(session_, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(session_), error_code,
                         reinterpret_cast<const uint8_t*>(reason.data()), reason.size());

@@ -85,6 +85,8 @@ class GrpcCore {
   [[nodiscard]] bool has_short_call() const;
   /// Graceful: every open call ends with Unavailable, and the client is told to go elsewhere.
   void stop(const char* why = "etcdserver: server stopped");
+  /// See RpcHandler::on_not_current().
+  void on_not_current(ServiceState state);
   /// Asks the client whether it is there.
   void ping();
   /// Has the host's timer armed for this time.
@@ -181,6 +183,7 @@ class GrpcCore {
   std::string* out_ = nullptr;      ///< where produce() puts bytes
   std::vector<int32_t> drained_;    ///< streams that were backed up and may go on
   std::deque<int32_t> held_;        ///< streams whose messages wait until the client has read
+  ReturningCalls returning_calls_;
   StallDetector stall_;             ///< of all calls together
   size_t held_calls_ = 0;           ///< unfinished calls of held methods
   size_t short_http_requests_ = 0;  ///< see GrpcLimits::short_http_requests_max

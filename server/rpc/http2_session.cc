@@ -324,6 +324,11 @@ void Http2Session::on_hang() {
   if (!core_.is_http_only() || core_.awaits_node()) on_stop();
 }
 
+void Http2Session::on_not_current(ServiceState state) {
+  core_.on_not_current(state);
+  flush();
+}
+
 void Http2Session::on_stop() { refuse("etcdserver: server stopped"); }
 
 /// The client is told to go elsewhere, as far as the socket takes it without waiting.

@@ -28,6 +28,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void resume() override;
   void on_tick(uint64_t tick) override;
   void on_hang() override;
+  void on_not_current(ServiceState state) override;
   void on_stop_soon() override;
   [[nodiscard]] Activity activity() const override { return core_.has_short_call() ? Activity::kOpenRequest : Activity::kNone; }
   void on_stop() override;

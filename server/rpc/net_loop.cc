@@ -232,6 +232,9 @@ void NetLoop::on_tick() {
   if (const uint64_t count = net::revoked_connection_count(); std::exchange(revocations_seen_, count) != count)
     for (size_t slot = 0; slot < slots_.size(); ++slot)
       if (Connection* connection = open_at(slot); connection != nullptr && connection->peer_.is_revoked()) connection->close();
+  if (const ServiceState state = backend_.service_state(); state.sends_away)
+    for (size_t slot = 0; slot < slots_.size(); ++slot)
+      if (Connection* connection = open_at(slot)) connection->on_not_current(state);
   watch_node();
 }
 

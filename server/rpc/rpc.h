@@ -17,6 +17,7 @@
 #include "raft/base/units.h"
 #include "server/protocol/api.h"
 #include "server/rpc/requester.h"
+#include "server/rpc/returning_calls.h"
 #include "server/rpc/rpc_counts.h"
 
 namespace google::protobuf { class Descriptor; }
@@ -58,6 +59,10 @@ class Rpc : public Requester {
   virtual Backend& backend() = 0;
   /// RpcHandler::on_wake() once, at least that much later; a later call replaces an earlier one.
   virtual void wake_after(Duration delay) { (void)delay; }
+  /// That of the connection. It is null for the JSON gateway.
+  [[nodiscard]] virtual ReturningCalls* returning_calls() { return nullptr; }
+  /// The clock of time_left() and wake_after().
+  [[nodiscard]] virtual Instant now() const { return {}; }
 
  protected:
   ~Rpc() = default;
@@ -76,6 +81,8 @@ class RpcHandler {
   /// The client is gone, or its deadline has passed; the transport has answered what there was to answer. Must free what
   /// the backend holds (CancelCall). The handler is destroyed afterwards.
   virtual void on_cancel() {}
+  /// gRPC calls this at each tick of the net loop while the member sends its clients away (server/api/v3/failover.h).
+  virtual void on_not_current(ServiceState /*state*/) {}
   /// The error with which gRPC ends the call when the port closes.
   [[nodiscard]] virtual Status error_at_stop(const char* why) const { return Status::unavailable(why); }
 };

@@ -153,7 +153,7 @@ void Transport::Loop::enqueue(const raft::Message& message) {
 }
 
 void Transport::Loop::enqueue(const App& app) {
-  Link* link = link_to(app.to, Lane::kBulk);
+  Link* link = link_to(app.to, app.type >= kFirstUrgentApp ? Lane::kUrgent : Lane::kBulk);
   const char type = static_cast<char>(app.type);
   const std::span<const Bytes> payload(&app.payload, app.payload.empty() ? 0 : 1);
   if (link != nullptr && app.payload.size() < options_.frame_bytes_max &&

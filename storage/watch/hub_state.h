@@ -44,6 +44,7 @@ struct Watcher {
   };
   Where where = Where::kNowhere;
   bool progress_notify = false;
+  uint32_t event_revision = 0;  ///< The low bits of the revision of its newest event.
 
   [[nodiscard]] static size_t hash_of(int64_t id) { return static_cast<size_t>(static_cast<uint64_t>(id) * 0x9E3779B97F4A7C15u >> 32); }
   [[nodiscard]] size_t hash() const { return hash_of(id); }

@@ -267,6 +267,7 @@ void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspac
       if (responses.empty())
         responses = encoder.responses_of(header, encoded, events[encoded.back().event].revision.main, group->fragment, state.settings.fragment_bytes);
       for (const Response& response : responses) state.send(watcher, response, now);
+      watcher.event_revision = static_cast<uint32_t>(events[encoded.back().event].revision.main);
       state.events_sent += encoded.size();
       ++i;
     }
@@ -316,6 +317,18 @@ void WatchHub::State::note_progress(Instant since, const Keyspace& keyspace, con
       if (watcher.where == Watcher::Where::kSynced && watcher.progress_notify && watcher.last_sent <= since) send(watcher, note, now);
     });
   }
+}
+
+void WatchHub::note_progress(StreamId id, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+  State& state = *state_;
+  Stream* stream = state.find(id);
+  if (stream == nullptr || state.published != keyspace.revision()) return;
+  const Bytes note(response_head(header, state.published));
+  stream->watchers.for_each([&](Watcher& watcher) {
+    // Older Go clients resume at the revision of a note, so they would get an event of that revision twice.
+    const bool knows_revision = watcher.event_revision == static_cast<uint32_t>(state.published);
+    if (watcher.where == Watcher::Where::kSynced && !knows_revision) state.send(watcher, note, now);
+  });
 }
 
 void WatchHub::tick(Instant now, const Keyspace& keyspace, const HeaderInfo& header) {

@@ -102,6 +102,8 @@ class WatchHub {
   void retry_paused();
   /// Answers the progress requests that have become answerable.
   void answer_progress(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
+  /// Sends a note to each watcher of the stream that is up to date, also if it has not asked for notes.
+  void note_progress(StreamId stream, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   /// Periodic progress notes.
   void tick(Instant now, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
 

@@ -220,7 +220,7 @@ class Node final : public Backend, public ReplySink {
       if (auto commands = requests_.take_proposals(now_); !commands.empty()) commit(commands), idle = false;
       requests_.confirm_lease_questions(now_);
       if (const uint64_t read = requests_.start_read_batch(now_)) {
-        requests_.confirm_read_batch(read, machine_->applied().index);
+        requests_.confirm_read_batch(read, machine_->applied().index, now_);
         requests_.serve_reads(*machine_, now_, {}, at());
         idle = false;
       }

@@ -3,6 +3,7 @@
 // and not a hang.
 #pragma once
 
+#include <atomic>
 #include <chrono>
 #include <condition_variable>
 #include <deque>
@@ -24,6 +25,7 @@ class FakeBackend final : public Backend {
   ClusterView cluster_view() const override;
   uint64_t cluster_id() const override { return view.cluster_id; }
   bool is_catching_up() const override { return joining; }
+  ServiceState service_state() const override { return service; }
   void stand_still();
 
   /// The next request, if it comes in time.
@@ -47,6 +49,7 @@ class FakeBackend final : public Backend {
   bool answer_at_once = false;  // likewise
   bool joining = false;         // likewise
   bool answers_probes = true;   // likewise
+  std::atomic<ServiceState> service;  // may change at any time
 
  private:
   bool answer_simply(Request& request);

@@ -77,7 +77,7 @@ class RallyHandler final : public RpcHandler {
     if (status == nullptr || status->is_ok())
       return rpc_.finish(Status::internal("the node gave an answer of another kind"));
     // Whether it was done is not known; clients read Unavailable as that.
-    rpc_.finish(status->code() == Code::kOutcomeUnknown ? Status::unavailable(status->message()) : *status);
+    rpc_.finish(status->code() == Code::kOutcomeUnknown ? Status(Code::kUnavailable, status->message(), status->reason()) : *status);
   }
   void on_cancel() override {
     if (called_) rpc_.submit(CancelCall{rpc_.call()});

@@ -8,6 +8,8 @@ namespace {
 
 constexpr size_t kIdempotencyKeyMax = 128;
 constexpr int kElectionsWithoutLeader = 3;
+/// After so many ticks, a client without another member has shown that. They end within 5 s of the member's fault.
+constexpr uint8_t kTicksOfWaitingWrite = 4;
 
 /// etcd accepts no client before its first election, so a watch that starts together with a new cluster does not expect
 /// "no leader". Such a stream is admitted, and on_wake() ends it if the election fails. Revision 1 is the empty store.
@@ -32,6 +34,16 @@ bool V3Handler::admit() {
   return false;
 }
 
+void V3Handler::send_away(Failover client, Freshness freshness) {
+  if (awaits_ == Awaits::kLinearizableRead) return fail(unexecuted_error(client, freshness, /*is_repeated=*/false));
+  if (awaits_ != Awaits::kWrite) return;
+  if (client == Failover::kOwn) return fail(not_current_error(freshness));
+  // The Go client must not repeat a write that may be executed, so it can only time out. One without a deadline does so early,
+  // because the program may hold up others, as with the key of a lock.
+  if (rpc_.time_left().us != 0 || rpc_.returning_calls()->depends_on_member(rpc_.now())) return;
+  if (++ticks_not_current_ == kTicksOfWaitingWrite) fail(kTimeout);
+}
+
 bool V3Handler::parse(std::string_view bytes, google::protobuf::Message& message) {
   if (message.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()))) return true;
   fail(Status::internal("grpc: error unmarshalling request: malformed " + std::string(message.GetTypeName())));
@@ -47,12 +59,14 @@ bool V3Handler::submit_write(V3WriteKind kind, std::string_view message, std::st
   FloodMark* const flood = key.empty() && (kind == V3WriteKind::kPut || kind == V3WriteKind::kTxn) ? call.account.flood_mark() : nullptr;
   if (flood != nullptr && flood->refuse(call.caller, message.size(), timeout))
     return fail(Status(kTooManyRequests).with_reason(Reason::kOverloaded)), false;
+  awaits_ = Awaits::kWrite;
   submit(V3Write{rpc_.for_write(call), kind, Bytes::copy_of(message), timeout, std::string(key), {}, key_session(rpc_), std::move(secret),
                  address_for(kind)});
   return true;
 }
 
 void V3Handler::submit_read(V3Read::Kind kind, std::unique_ptr<google::protobuf::Message> message, bool linearizable) {
+  if (awaits_ == Awaits::kOther && linearizable && kind != V3Read::Kind::kMemberList) awaits_ = Awaits::kLinearizableRead;
   submit(V3Read{rpc_.call(), kind, std::move(message), linearizable, rpc_.time_left()});
 }
 
@@ -69,6 +83,7 @@ void UnaryHandler::on_reply(Reply&& reply) {
 bool StreamHandler::open() {
   if (opened_) return true;
   if (wants_leader() && !awaits_first_leader(rpc_.backend().cluster_view()) && !admit()) return false;
+  if (const Status status = wants_leader() ? check_service() : Status::ok(); !status.is_ok()) return fail(status), false;
   opened_ = true;
   if (wants_leader()) rpc_.wake_after(settings_.election_timeout);
   return true;
@@ -77,6 +92,7 @@ bool StreamHandler::open() {
 void StreamHandler::on_wake() {
   times_without_leader_ = rpc_.backend().cluster_view().has_leader() ? 0 : times_without_leader_ + 1;
   if (times_without_leader_ == kElectionsWithoutLeader) return fail(kNoLeader);
+  if (const Status status = check_service(); !status.is_ok()) return fail(status);
   rpc_.wake_after(settings_.election_timeout);
 }
 

@@ -9,6 +9,7 @@
 #include <string_view>
 
 #include "server/protocol/errors.h"
+#include "server/api/v3/failover.h"
 #include "server/api/v3/services.h"
 #include "server/rpc/rpc.h"
 #include "storage/etcd_api/rpc.pb.h"
@@ -24,8 +25,13 @@ class V3Handler : public RpcHandler {
  public:
   V3Handler(Rpc& rpc, const V3Settings& settings) : rpc_(rpc), settings_(settings) {}
   void on_cancel() override { cancel_call(); }
+  void on_not_current(ServiceState state) final {
+    if (const Failover client = failover_of(rpc_, state); client != Failover::kNone) send_away(client, state.freshness);
+  }
 
  protected:
+  /// Ends the call if its client is better off at another member. It is called again at each tick.
+  virtual void send_away(Failover client, Freshness freshness);
   [[nodiscard]] bool wants_leader() const { return rpc_.metadata("hasleader") == "true"; }
   /// False = refused, and finished: the client wants a leader and there is none.
   bool admit();
@@ -66,6 +72,8 @@ class V3Handler : public RpcHandler {
 
  private:
   bool call_stands_ = false;  // submitted, and not known to be over
+  enum class Awaits : uint8_t { kOther, kLinearizableRead, kWrite } awaits_ = Awaits::kOther;
+  uint8_t ticks_not_current_ = 0;
 };
 
 /// One request, one answer that the node has encoded.
@@ -93,6 +101,8 @@ class StreamHandler : public V3Handler {
 
  protected:
   virtual void handle(std::string_view message) = 0;
+  /// An error refuses or ends a stream that wants a leader.
+  [[nodiscard]] virtual Status check_service() const { return Status::ok(); }
 
  private:
   bool open();
@@ -113,6 +123,8 @@ class PartsHandler : public V3Handler {
 
  protected:
   virtual void handle(std::string_view message) = 0;
+  /// The client may have a part already, and would not ask again.
+  void send_away(Failover, Freshness) final {}
 
  private:
   bool more_wanted_ = false;  // a part was sent, and the next has not been asked for

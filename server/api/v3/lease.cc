@@ -96,6 +96,7 @@ class KeepAliveHandler final : public StreamHandler {
     }
     RALLY_CHECK(!waiting_.empty());
     place_of(*message).answer = *message;
+    has_new_answer_ = true;
     for (; !waiting_.empty() && waiting_.front().answer; waiting_.pop_front()) {
       rpc_.send(*waiting_.front().answer);
       if (next_ > 0) --next_;
@@ -110,7 +111,13 @@ class KeepAliveHandler final : public StreamHandler {
     // A client that sends without reading would fill the node's memory with answers.
     if (waiting_.size() >= kWaitingMax || rpc_.queued_bytes() > kRpcStreamHighWater) return fail(kTooManyRequests);
     waiting_.push_back({request.id(), {}});
-    submit(V3KeepAlive{rpc_.call(), request.id()});
+    submit(V3KeepAlive{rpc_.call(), request.id(), /*may_be_relayed=*/true});
+  }
+
+  /// The stream stays for as long as the leader answers its renewals.
+  void send_away(Failover, Freshness freshness) override {
+    const bool is_answered = std::exchange(has_new_answer_, false) && freshness != Freshness::kNoContact;
+    if (!waiting_.empty() && !is_answered) fail(not_current_error(freshness));
   }
 
   struct Waiting {
@@ -135,6 +142,7 @@ class KeepAliveHandler final : public StreamHandler {
   std::deque<Waiting> waiting_;
   size_t next_ = 0;  // where the next answer is looked for first
   bool half_closed_ = false;
+  bool has_new_answer_ = false;  // since the last send_away()
 };
 
 }  // namespace

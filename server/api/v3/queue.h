@@ -47,6 +47,11 @@ class QueueHandler : public StepsHandler {
   void on_failure(Status status) final { give_up(std::move(status)); }
   [[nodiscard]] bool on_watch(const etcdserverpb::WatchResponse& response) final;
   void on_kept_alive(int64_t ttl) final;
+  /// The key stays, so the client keeps its place when it asks the next member. It cannot do so without knowing the lease.
+  void send_away(Failover client, Freshness freshness) final {
+    if (client == Failover::kOwn && lease_is_ours_) return give_up(not_current_error(freshness));
+    StepsHandler::send_away(client, freshness);
+  }
   void leave();
 
   bool lease_is_ours_ = false;  // granted by this call, and known to nobody

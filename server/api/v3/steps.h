@@ -29,6 +29,12 @@ class StepsHandler : public V3Handler {
   /// A step has failed. By default that is the end of the RPC.
   virtual void on_failure(Status status) { finish(std::move(status)); }
 
+  /// Only our client asks again after a step that has written.
+  void send_away(Failover client, Freshness freshness) override {
+    if (client == Failover::kOwn) return fail(not_current_error(freshness));
+    V3Handler::send_away(client, freshness);
+  }
+
   /// `temporary_key`: see V3Write.
   void write(V3WriteKind kind, const google::protobuf::Message& message, Then then, std::string temporary_key = {});
   /// For an RPC that is this one write: with the caller's idempotency key, so that a retry is none. A lock that was let go and

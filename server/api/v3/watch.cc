@@ -53,6 +53,18 @@ class WatchHandler final : public StreamHandler {
     if (parse(message, *request)) submit(V3WatchMessage{rpc_.call(), std::move(request)});
   }
 
+  void send_away(Failover, Freshness) override {
+    if (!std::exchange(is_sent_away_, true)) submit(V3WatchFlow{.call = rpc_.call(), .sends_away = true});
+  }
+
+  /// A member of etcd exits when its disk is full. So here too, any client that wants a leader learns that no events will come.
+  [[nodiscard]] Status check_service() const override {
+    const ServiceState state = rpc_.backend().service_state();
+    const bool is_left_waiting = state.freshness == Freshness::kNoRoom && failover_of(rpc_, state) == Failover::kNone;
+    return is_left_waiting ? waiting_for_room_error() : Status::ok();
+  }
+
+  bool is_sent_away_ = false;
   bool held_ = false;  // the node holds events back
 };
 

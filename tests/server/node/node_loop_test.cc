@@ -185,16 +185,14 @@ TEST(NodeLoop, AWriteIsMadeOnceThoughTheLeaderDiesBeforeItsAnswer) {
   }
 }
 
-TEST(NodeLoop, AFollowerThatWaitsForItsDiskAnswersTheLeaderInTheSameTurn) {
+/// A sync that never returns would stop the thread that must send the clients away.
+TEST(NodeLoop, AMemberWithPeersNeverWaitsForItsDisk) {
   TestNodes nodes({1, 2, 3});
   ASSERT_TRUE(nodes.settle());
-  for (auto& node : nodes.nodes) node->quick_disk = true;
-  TestNode& leader = *nodes.leader();
-  nodes.run(Duration::millis(20));
-  const uint64_t token = leader.put("/a", "1");
-  // To the followers; back with both acks, for the leader's own disk takes a step.
-  for (int i = 0; i < 3; ++i) nodes.step();
-  EXPECT_EQ(leader.answer(token), "1");
+  for (auto& node : nodes.nodes) node->quick_disk = node->disk_holds = true;
+  const uint64_t token = nodes.leader()->put("/a", "1");
+  nodes.run(Duration::millis(50));
+  EXPECT_FALSE(nodes.leader()->answered(token));
 }
 
 TEST(NodeLoop, WhileNothingHappensFewTicksDoForMany) {

@@ -42,7 +42,7 @@ class AccessGateTest : public RequestsTest {
   Call ann() { return {&sink, ++token, machine->auth().policy().users.at("ann")->login}; }
   void confirm_reads() {
     now = now + Duration::millis(10);
-    requests.confirm_read_batch(requests.start_read_batch(now), at().applied);
+    requests.confirm_read_batch(requests.start_read_batch(now), at().applied, now);
     requests.serve_reads(*machine, now, {}, at());
     requests.flush();
   }

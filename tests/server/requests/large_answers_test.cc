@@ -229,7 +229,7 @@ TEST_F(LargeAnswers, ParametersWaitUntilTheClientHasReadItsEarlierAnswers) {
     request.set_job("j");
     take(RallyCall{{&sink, ++token}, kind, Bytes(request.SerializeAsString()), logged, {}});
     commit(requests.take_proposals(now));
-    requests.confirm_read_batch(requests.start_read_batch(now), at().applied);
+    requests.confirm_read_batch(requests.start_read_batch(now), at().applied, now);
     requests.serve_reads(*machine, now, {}, at());
     run_slices();
   };

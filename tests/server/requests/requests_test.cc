@@ -145,7 +145,7 @@ TEST_F(RequestsTest, ALosingCompareIsConfirmedByAReadAndCostsNoEntry) {
   EXPECT_TRUE(requests.take_proposals(now).empty());
   const uint64_t read = requests.start_read_batch(now);
   ASSERT_NE(read, 0u);
-  requests.confirm_read_batch(read, machine->applied().index);
+  requests.confirm_read_batch(read, machine->applied().index, now);
   requests.serve_reads(*machine, now, {}, at());
   requests.flush();
   ASSERT_EQ(sink.replies.size(), 2u);
@@ -158,7 +158,7 @@ TEST_F(RequestsTest, ACompareThatWouldWinByTheReadIndexIsProposed) {
   compare.prev_value = "v";
   write(compare);  // the key is not there yet on this member
   const uint64_t read = requests.start_read_batch(now);
-  requests.confirm_read_batch(read, machine->applied().index + 1);
+  requests.confirm_read_batch(read, machine->applied().index + 1, now);
   requests.serve_reads(*machine, now, {}, at());
   EXPECT_TRUE(requests.take_proposals(now).empty()) << "the read index has not been reached";
   Effects effects;
@@ -178,7 +178,7 @@ TEST_F(RequestsTest, ReadsOfOneTurnShareABatchAndWaitForItsIndex) {
   for (uint64_t i = 1; i <= 3; ++i) take(V2Read{{&sink, i}, {"/none", false, false}, true});
   const uint64_t read = requests.start_read_batch(now);
   EXPECT_EQ(requests.start_read_batch(now), 0u);
-  requests.confirm_read_batch(read, machine->applied().index + 1);
+  requests.confirm_read_batch(read, machine->applied().index + 1, now);
   requests.serve_reads(*machine, now, {}, at());
   requests.flush();
   EXPECT_TRUE(sink.replies.empty());
@@ -196,7 +196,7 @@ TEST_F(RequestsTest, AFailedBatchIsAskedAgainUnderANewId) {
   const uint64_t second = requests.start_read_batch(now);
   EXPECT_NE(second, 0u);
   EXPECT_NE(second, first);
-  requests.confirm_read_batch(first, Index(1));  // late: belongs to nobody
+  requests.confirm_read_batch(first, Index(1), now);  // late: belongs to nobody
   requests.serve_reads(*machine, now, {}, at());
   requests.flush();
   EXPECT_TRUE(sink.replies.empty());

@@ -18,7 +18,7 @@ enum class Mode : uint8_t {
   kSmallDisks,   ///< disks that fill up, and damaged snapshots (small_disks.h)
 };
 
-enum class DiskScenario : uint8_t { kFullDisks, kFollowerWithoutRoom, kFlippedBit };
+enum class DiskScenario : uint8_t { kFullDisks, kFollowerWithoutRoom, kFlippedBit, kSickFollower };
 /// What followers get. Below cluster version 6 it is always a dump.
 enum class SnapshotKind : uint8_t { kFiles, kDump, kDumpOfOlderRelease };
 

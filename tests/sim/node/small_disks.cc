@@ -1,7 +1,9 @@
 #include "tests/sim/node/small_disks.h"
 
+#include "rendezvous/store.pb.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"
+#include "tests/sim/node/network.h"
 #include "tests/sim/node/node.h"
 
 namespace rallypoint::node_sim {
@@ -93,6 +95,7 @@ class DiskScript {
 
   World& world_;
   uint64_t puts_sent_ = 0, puts_done_ = 0, puts_refused_ = 0;
+  SimNode* absent_ = nullptr;  ///< call() avoids this member.
 
  private:
   [[nodiscard]] size_t pick_member() const {
@@ -101,7 +104,6 @@ class DiskScript {
   }
 
   size_t open_calls_ = 0;
-  SimNode* absent_ = nullptr;
 };
 
 /// The keys form groups. Each has a short prefix and a lease of its own.
@@ -347,6 +349,91 @@ class LaggingFollower final : public DiskScript {
   uint64_t keys_ = 0;
 };
 
+/// One follower stays alive, and has a client that waits for a key and one that renews a lease.
+class SickFollower final : public DiskScript {
+ public:
+  using DiskScript::DiskScript;
+
+  void play() {
+    etcdserverpb::LeaseGrantRequest grant;
+    grant.set_id(kLease);
+    grant.set_ttl(60);
+    write(V3WriteKind::kLeaseGrant, grant);
+    write_for(Duration::seconds(2));
+    do absent_ = &world_.node(world_.random.below(world_.size()));
+    while (absent_->view().is_leader());
+    const auto is_sent_away = wait_for_missing_key();
+    world_.random.chance(1, 2) ? fill_disk() : slow_down_links();
+    const int64_t revision = world_.history->last();
+    write_for(Duration::seconds(5));
+    if (absent_->is_up() && !has_applied(*absent_, world_.history->last() - kWritesOfThreeSeconds)) {
+      world_.counters.add("followers that were not current");
+      NODE_REQUIRE(*is_sent_away, property::kSentAway, "node", absent_->id(), "is sick since revision",
+                   revision);
+      renew();
+    }
+    world_.network->mend();
+    absent_->disk().repair();
+    await_catching_up(*absent_);
+  }
+
+ private:
+  static constexpr int64_t kLease = 1;
+  static constexpr Duration kWritePause = Duration::millis(100);
+  static constexpr int64_t kWritesOfThreeSeconds = 30;
+
+  void write_for(Duration time) {
+    for (const Instant end = world_.now() + time; world_.now() < end; world_.run_for(kWritePause))
+      put("d", 1000);
+    await_calls();
+  }
+
+  std::shared_ptr<bool> wait_for_missing_key() {
+    v1::StoreRequest request;
+    request.set_run("sick");
+    request.set_operation(v1::STORE_GET);
+    request.add_keys("missing");
+    auto has_ended = std::make_shared<bool>(false);
+    const auto make = [&](server::Call call) {
+      return server::RallyCall{.call = call,
+                               .kind = rendezvous::Kind::kStoreCall,
+                               .message = Bytes(request.SerializeAsString()),
+                               .timeout = Duration::seconds(30),
+                               .movable = true};
+    };
+    // A member without room refuses new calls by itself, so this one must be held before the fault.
+    world_.port->call(absent_->index(), make, [has_ended](const server::Reply*) { *has_ended = true; });
+    world_.run_for(kWritePause);
+    return has_ended;
+  }
+
+  void fill_disk() {
+    absent_->disk().leave_free(world_.profile.disk_bytes / 50);
+    world_.run_for(kWritePause);
+  }
+
+  /// The delay grows, so the follower applies entries in each second and still falls behind.
+  void slow_down_links() {
+    for (int64_t step = 1; step <= 50; ++step) {
+      world_.scheduler.after(
+          Duration::micros(step * kWritePause.us), [&world = world_, to = absent_->index(), step] {
+            for (size_t from = 0; from < world.size(); ++from)
+              world.network->slow_down(from, to, /*urgent=*/false, Duration::millis(step * 300));
+          });
+    }
+  }
+
+  void renew() {
+    std::optional<Result3> result;
+    const auto make = [](server::Call call) { return server::V3KeepAlive{call, kLease, true}; };
+    world_.port->call(absent_->index(), make, [&](const server::Reply* reply) { result = judge(reply); });
+    const Instant asked = world_.now();
+    world_.until("the end of a renewal", Duration::seconds(20), [&] { return result.has_value(); });
+    NODE_REQUIRE(result == Result3::kAnswer && world_.now() - asked < Duration::seconds(1),
+                 property::kSentAway, "node", absent_->id(), "has not renewed a lease in time");
+  }
+};
+
 }  // namespace
 
 Profile Profile::draw_small_disks(Random& random) {
@@ -358,6 +445,7 @@ Profile Profile::draw_small_disks(Random& random) {
   if (random.chance(1, 2))
     profile.disk_scenario =
         random.chance(1, 2) ? DiskScenario::kFollowerWithoutRoom : DiskScenario::kFlippedBit;
+  if (random.chance(1, 6)) profile.disk_scenario = DiskScenario::kSickFollower;
   profile.nodes = random.chance(1, 6) ? 5 : 3;
   if (profile.disk_scenario == DiskScenario::kFullDisks && random.chance(1, 6)) profile.nodes = 1;
   profile.disk_bytes = random.between(1 << 20, 2 << 20);
@@ -376,17 +464,18 @@ Profile Profile::draw_small_disks(Random& random) {
   profile.election_ticks = static_cast<Ticks>(random.between(20, 40));
   profile.digest_period = profile.progress_every = Duration::seconds(3);
   profile.crashes = random.chance(1, 2);
-  profile.kv_clients = random.below(2);
+  profile.kv_clients = profile.disk_scenario == DiskScenario::kSickFollower ? 0 : random.below(2);
   profile.watch_clients = profile.lease_clients = profile.agents = profile.adders = 0;
   profile.think_max = Duration::millis(300);
   return profile;
 }
 
 void play_disk_scenario(World& world) {
-  world.counters.merge(Counters(
-      {"all leases ended on full disks", "bits flipped in memory", "bits flipped on a disk",
-       "deletes done on full disks", "deletes refused on full disks", "disks filled by clients",
-       "followers without room for a snapshot", "leases late on full disks", "stops for a damaged file"}));
+  world.counters.merge(
+      Counters({"all leases ended on full disks", "bits flipped in memory", "bits flipped on a disk",
+                "deletes done on full disks", "deletes refused on full disks", "disks filled by clients",
+                "followers that were not current", "followers without room for a snapshot",
+                "leases late on full disks", "stops for a damaged file"}));
   world.counters.add("faults");
   switch (world.profile.disk_scenario) {
     case DiskScenario::kFullDisks:
@@ -395,6 +484,8 @@ void play_disk_scenario(World& world) {
       return LaggingFollower(world).play_without_room();
     case DiskScenario::kFlippedBit:
       return LaggingFollower(world).play_flipped_bit();
+    case DiskScenario::kSickFollower:
+      return SickFollower(world).play();
   }
 }
 

@@ -105,6 +105,7 @@ inline constexpr const char* kStops = "a node stops only for a fault of its disk
 inline constexpr const char* kRoom = "clients alone make no member fail for lack of room";
 inline constexpr const char* kDisksFreed = "deletes and compactions free full disks";
 inline constexpr const char* kOthersGoOn = "one follower does not stop the writes of the others";
+inline constexpr const char* kSentAway = "a follower that lacks old writes sends its clients away, and keeps their leases";
 inline constexpr const char* kOwnState = "a damaged snapshot does not cost a follower its state";
 inline constexpr const char* kCatchUp = "members begin to catch up soon after healing";
 inline constexpr const char* kProgress = "progress after healing";

@@ -1,0 +1,57 @@
+#include "server/api/v3/failover.h"
+
+#include "server/api/v3/validate.h"
+#include "server/protocol/errors.h"
+
+namespace rallypoint::server::v3 {
+namespace {
+
+template <class... Requests>
+bool takes_one_of(const RpcMethod& method) {
+  return ((method.request == Requests::descriptor()) || ...);
+}
+
+bool is_serializable_read(const RpcMethod& method, std::string_view message) {
+  const auto size = static_cast<int>(message.size());
+  if (etcdserverpb::RangeRequest range; takes_one_of<etcdserverpb::RangeRequest>(method))
+    return range.ParseFromArray(message.data(), size) && range.serializable();
+  etcdserverpb::TxnRequest txn;
+  return takes_one_of<etcdserverpb::TxnRequest>(method) && txn.ParseFromArray(message.data(), size) &&
+         reads_only(txn) && is_serializable(txn);
+}
+
+}  // namespace
+
+Failover failover_of(const Rpc& rpc, ServiceState state) {
+  const bool hears_no_leader = !state.has_leader && state.freshness != Freshness::kNoData;
+  if (hears_no_leader && rpc.metadata("hasleader") == "true") return Failover::kNone;
+  if (!rpc.metadata("rallypoint-movable").empty()) return Failover::kOwn;
+  return rpc.metadata("client-api-version").empty() ? Failover::kNone : Failover::kEtcdGo;
+}
+
+bool needs_current_member(const RpcMethod& method, std::string_view message, Freshness freshness) {
+  namespace etcd = etcdserverpb;
+  // The node loop decides on these, because it knows the agents (server/requests/rally_requests.h).
+  if (method.path.starts_with("/rallypoint.")) return false;
+  if (takes_one_of<etcd::StatusRequest, etcd::MemberListRequest, etcd::SnapshotRequest>(method)) return false;
+  // A member of etcd accepts no connection before it has its data.
+  if (freshness == Freshness::kNoData) return true;
+  const bool is_about_member =
+      method.path.starts_with("/etcdserverpb.Cluster/") ||
+      takes_one_of<etcd::DefragmentRequest, etcd::HashRequest, etcd::HashKVRequest, etcd::MoveLeaderRequest>(
+          method);
+  return !is_about_member && !takes_one_of<etcd::LeaseKeepAliveRequest>(method) &&
+         !is_serializable_read(method, message);
+}
+
+Status unexecuted_error(Failover client, Freshness freshness, bool is_repeated) {
+  const Status error = freshness == Freshness::kNoData
+                           ? Status(Code::kUnavailable, kNoClusterDataText, Reason::kNoClusterData)
+                           : not_current_error(freshness);
+  if (client != Failover::kEtcdGo || is_repeated) return error;
+  // That client repeats a write or a login only after this text of gRPC (isSafeRetryMutableRPC in etcd's
+  // client/v3/retry.go).
+  return {Code::kUnavailable, "there is no connection available", error.reason()};
+}
+
+}  // namespace rallypoint::server::v3

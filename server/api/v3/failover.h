@@ -1,0 +1,33 @@
+// Which calls a member sends away while it is not current, and with which error. The gate refuses new calls
+// (server/api/gate_rpc.cc), and each handler ends its open call in send_away().
+//
+// Only two kinds of clients go to another member after an error, and lose nothing by it. All others wait
+// here, because jetcd and python-etcd3 would report an outage, and would not repeat a write.
+#pragma once
+
+#include <cstdint>
+#include <string_view>
+
+#include "server/rpc/rpc.h"
+
+namespace rallypoint::server::v3 {
+
+enum class Failover : uint8_t {
+  kNone,
+  /// etcd's Go client. It repeats reads and resumes streams, but may have no other endpoint.
+  kEtcdGo,
+  /// Our client says that it knows another member, and that it can repeat this call whatever became of it.
+  kOwn,
+};
+
+/// A call that requires a leader gets kNone while there is none, because it must hear "no leader".
+Failover failover_of(const Rpc& rpc, ServiceState state);
+
+/// False if the member serves this new call although it is not current.
+bool needs_current_member(const RpcMethod& method, std::string_view message, Freshness freshness);
+
+/// The error for a call that was never proposed. `is_repeated` says that the Go client repeats it after any
+/// text.
+Status unexecuted_error(Failover client, Freshness freshness, bool is_repeated);
+
+}  // namespace rallypoint::server::v3

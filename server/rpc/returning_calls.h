@@ -1,0 +1,86 @@
+// ReturningCalls tells whether the client of one connection has another member to go to.
+//
+// etcd's Go client does not say how many endpoints it has. With several, it sends a refused call to the next
+// one. With one, or while no member is current, the same call keeps returning, and refusing it again would
+// only make it fail or lose its watch. Such a call is served like those of other clients.
+//
+// A call is recognized by its method, its first message and its deadline. Equal calls without a deadline may
+// be a loop of the program, so they count only if they return after the pause that the client makes between
+// two tries.
+//
+// Owned by the connection; the net loop's thread only. Pure.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <cstdlib>
+#include <optional>
+#include <vector>
+
+#include "raft/base/units.h"
+
+namespace rallypoint::server {
+
+class ReturningCalls {
+ public:
+  /// A client with three endpoints returns by chance with a probability of a third each time.
+  static constexpr uint32_t kReturnsMin = 8;
+
+  struct Try {
+    uint64_t hash = 0;
+    std::optional<Instant> deadline;
+    bool is_stream = false;
+    uint32_t refusals = 0;  ///< Of equal calls just before this one.
+    uint32_t returns = 0;   ///< How many of these were surely earlier tries of the same call.
+  };
+
+  /// Returns `call` with its counts.
+  [[nodiscard]] Try on_arrival(Try call, Instant now) {
+    const auto earlier = std::find_if(refused_.rbegin(), refused_.rend(), [&](const Refused& other) {
+      return now - other.at <= kMemory && is_same(other.call, call);
+    });
+    if (earlier == refused_.rend()) return call;
+    const Duration gap = now - earlier->at;
+    const bool is_return = call.is_stream || call.deadline || (kRetryGapMin <= gap && gap <= kRetryGapMax);
+    call.deadline = earlier->call.deadline;
+    call.refusals = earlier->call.refusals + 1;
+    call.returns = is_return ? earlier->call.returns + 1 : 0;
+    refused_.erase(std::next(earlier).base());
+    return call;
+  }
+
+  void on_refusal(const Try& call, Instant now) {
+    const auto is_recent = [&](const Refused& other) { return now - other.at <= kMemory; };
+    refused_.erase(refused_.begin(), std::ranges::find_if(refused_, is_recent));
+    if (refused_.size() < kRefusedMax) refused_.push_back({call, now});
+  }
+
+  /// A stream that has kept returning is open. It speaks for all calls of the connection, because a program
+  /// does not open one stream again and again.
+  void on_returned_stream(Instant now) { depends_until_ = now + kMemory; }
+  [[nodiscard]] bool depends_on_member(Instant now) const { return now < depends_until_; }
+
+ private:
+  static constexpr Duration kMemory = Duration::seconds(1);
+  /// The Go client waits 25 ms before it tries the same endpoint again.
+  static constexpr Duration kRetryGapMin = Duration::millis(15), kRetryGapMax = Duration::millis(100);
+  /// The deadline travels as the time that is left, so it varies with the delay of each try.
+  static constexpr Duration kDeadlineError = Duration::millis(100);
+  /// Further refusals are not remembered, so their calls count as new.
+  static constexpr size_t kRefusedMax = 4096;
+
+  struct Refused {
+    Try call;
+    Instant at;
+  };
+
+  static bool is_same(const Try& one, const Try& other) {
+    if (one.hash != other.hash || one.deadline.has_value() != other.deadline.has_value()) return false;
+    return !one.deadline || std::abs(one.deadline->us - other.deadline->us) <= kDeadlineError.us;
+  }
+
+  std::vector<Refused> refused_;  ///< The oldest is first.
+  Instant depends_until_;
+};
+
+}  // namespace rallypoint::server

@@ -1,0 +1,108 @@
+"""One member of three is cut off from the others while its clients still reach it."""
+
+import concurrent.futures
+import re
+from collections.abc import Iterator
+
+import pytest
+import real_etcd
+from cluster import Cluster, Node, wait_for
+from command_line import Cli
+from peer_relays import PeerRelays
+from v3 import V3
+
+
+@pytest.fixture
+def relayed(own: bool) -> Iterator[tuple[Cluster, PeerRelays]]:
+    if not own:
+        pytest.skip("etcd keeps the clients of such a member")
+    cluster = Cluster(3)
+    relays = PeerRelays(cluster)
+    with cluster:
+        yield cluster, relays
+    relays.close()
+
+
+def causes(node: Node) -> list[str]:
+    return re.findall(r'^rallypoint_not_current\{cause="(\w+)"\} 1$', node.get("/metrics").body.decode(), re.MULTILINE)
+
+
+def watchers(node: Node) -> int:
+    found = re.search(r"^etcd_debugging_mvcc_watcher_total (\d+)$", node.get("/metrics").body.decode(), re.MULTILINE)
+    return int(found[1]) if found else 0
+
+
+def await_cause(node: Node, *expected: str) -> None:
+    wait_for(f"{node.name} has the causes {expected}", lambda: tuple(causes(node)) == expected, 30)
+
+
+def test_operators_see_the_state_and_its_cause(relayed: tuple[Cluster, PeerRelays]) -> None:
+    cluster, relays = relayed
+    sick = cluster.followers()[0]
+    await_cause(sick)
+    relays.cut_outgoing(sick)
+    await_cause(sick, "no_contact")
+    text = "this member is not current: no leader answers it"
+    probe = sick.get("/readyz")
+    assert (probe.status, probe.body.decode().count(text)) == (503, 1)
+    assert sick.get("/livez").status == 200
+    assert text in " ".join(Cli(cluster.binary, sick.client_url)("doctor")[1].split())
+    relays.heal()
+    await_cause(sick)
+    sick.wait_logged("this member is current again")
+
+
+def test_etcds_client_writes_once_at_another_member(relayed: tuple[Cluster, PeerRelays]) -> None:
+    real_etcd.require_server()
+    cluster, relays = relayed
+    leader, sick = cluster.leader(), cluster.followers()[0]
+    relays.cut_off(sick)
+    await_cause(sick, "no_contact")
+    program = real_etcd.etcdctl(sick).program
+    for _ in range(10):
+        Cli(program, f"{sick.client_url},{leader.client_url}").ok("put", "k", "v")
+    assert V3(leader).revision() == 11
+    assert Cli(program, sick.client_url).ok("get", "k", "--consistency=s") == ""
+
+
+def test_a_write_of_etcds_client_with_one_endpoint_waits(relayed: tuple[Cluster, PeerRelays]) -> None:
+    real_etcd.require_server()
+    cluster, relays = relayed
+    sick = cluster.followers()[0]
+    relays.cut_off(sick)
+    await_cause(sick, "no_contact")
+    etcdctl = Cli(real_etcd.etcdctl(sick).program, sick.client_url)
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        put = pool.submit(etcdctl.ok, "--command-timeout=60s", "put", "k", "v", timeout=70)
+        pending = b"\netcd_server_proposals_pending 1\n"
+        wait_for("the member holds the write", lambda: pending in sick.get("/metrics").body, 30)
+        relays.heal()
+        assert put.result() == "OK\n"
+
+
+def test_our_waiter_keeps_its_place_in_the_queue(relayed: tuple[Cluster, PeerRelays]) -> None:
+    cluster, relays = relayed
+    endpoints = ",".join(node.client_url for node in cluster.nodes)
+    holder = Cli(cluster.binary, cluster.leader().client_url).start("lock", "L")
+    assert holder.stdout.readline().startswith("L/")
+    with holder, Cli(cluster.binary, endpoints).start("lock", "L", "echo", "mine") as waiter:
+        try:
+            sick = wait_for("a waiter", lambda: next((node for node in cluster.nodes if has_waiter(node)), None), 30)
+            healthy = cluster.others(sick)[0]
+            places = queue(healthy)
+            assert len(places) == 2
+            relays.cut_off(sick)
+            wait_for("the waiter has moved", lambda: any(map(has_waiter, cluster.others(sick))), 30)
+            assert queue(healthy) == places
+        finally:
+            holder.kill()
+            waiter.kill()
+
+
+def has_waiter(node: Node) -> bool:
+    return b'grpc_method="Lock"' in node.get("/metrics").body and watchers(node) > 0
+
+
+def queue(node: Node) -> set[tuple[str, int]]:
+    listing = Cli(node.cluster.binary, node.client_url).ok("get", "L/", "--prefix", "-w", "fields")
+    return set(zip(re.findall(r'"Key" : "(.*)"', listing), re.findall(r'"CreateRevision" : (\d+)', listing)))

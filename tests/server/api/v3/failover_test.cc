@@ -1,0 +1,143 @@
+// What each kind of client gets from a member that is not current, through the real port.
+#include "server/api/v3/failover.h"
+
+#include <gmock/gmock.h>
+
+#include "storage/etcd_api/lock.pb.h"
+#include "tests/support/http2_fixture.h"
+
+namespace rallypoint::server {
+namespace {
+
+class FailoverTest : public Http2Test {
+ protected:
+  static constexpr const char* kRepeatText = "there is no connection available";
+
+  void SetUp() override {
+    limits.tick = HttpLimits::Millis(10);
+    start();
+    client_.emplace(server->port());
+    ASSERT_TRUE(client_->greet());
+  }
+  void fall_behind() { backend.service = ServiceState{Freshness::kBehind, /*sends_away=*/true}; }
+  /// Returns the text of the call's error, which must be Unavailable.
+  std::string error_of(int32_t stream) {
+    const RawH2Client::Stream& answer = client_->wait(stream);
+    EXPECT_EQ(answer.status(), static_cast<int>(Code::kUnavailable));
+    return answer.text();
+  }
+  int32_t open_watch(const std::vector<h2::Field>& headers) {
+    const int32_t stream = client_->open(kWatchPath, headers);
+    client_->write(stream, watch().SerializeAsString());
+    return stream;
+  }
+
+  const std::vector<h2::Field> go_{{"client-api-version", "3.7"}};
+  const std::vector<h2::Field> own_{{"rallypoint-movable", "1"}};
+  std::optional<RawH2Client> client_;
+};
+
+TEST_F(FailoverTest, NewCallsAreRefusedBeforeTheyReachTheNode) {
+  fall_behind();
+  EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText);
+  EXPECT_THAT(error_of(client_->call(kRangePath, range(), go_)), testing::HasSubstr("not current"));
+  EXPECT_THAT(error_of(open_watch(go_)), testing::HasSubstr("not current"));
+  EXPECT_EQ(client_->wait(client_->call(kPutPath, put(), own_)).field(kReasonTrailer), "NOT_CURRENT");
+  EXPECT_TRUE(backend.idle());
+}
+
+TEST_F(FailoverTest, OtherClientsAndCallsAboutTheMemberGoOn) {
+  fall_behind();
+  client_->call(kPutPath, put());
+  EXPECT_TRUE(backend.next<V3Write>());
+  etcdserverpb::RangeRequest serializable = range();
+  serializable.set_serializable(true);
+  client_->call(kRangePath, serializable, go_);
+  EXPECT_TRUE(backend.next<V3Read>());
+  client_->call("/etcdserverpb.Maintenance/Status", etcdserverpb::StatusRequest(), go_);
+  EXPECT_TRUE(backend.next<V3Read>());
+  client_->call("/etcdserverpb.Maintenance/Defragment", etcdserverpb::DefragmentRequest(), go_);
+  EXPECT_TRUE(backend.next<V3Defragment>());
+  client_->call("/etcdserverpb.Maintenance/Snapshot", etcdserverpb::SnapshotRequest(), go_);
+  EXPECT_TRUE(backend.next<V3Snapshot>());
+}
+
+TEST_F(FailoverTest, AProposedWriteNeverGetsTheTextAfterWhichItIsRepeated) {
+  const int32_t write = client_->call(kPutPath, put(), go_);
+  ASSERT_TRUE(backend.next<V3Write>());
+  fall_behind();
+  EXPECT_EQ(error_of(write), "etcdserver: request timed out");
+}
+
+TEST_F(FailoverTest, AWaitingReadIsEndedAtOnce) {
+  const int32_t read = client_->call(kRangePath, range(), go_);
+  ASSERT_TRUE(backend.next<V3Read>());
+  fall_behind();
+  EXPECT_EQ(error_of(read), kRepeatText);
+  EXPECT_TRUE(backend.next<CancelCall>());
+}
+
+TEST_F(FailoverTest, OnlyWatchesThatResumeSilentlyAreSentAway) {
+  open_watch({});
+  ASSERT_TRUE(backend.next<V3WatchMessage>());
+  open_watch(go_);
+  const auto movable = backend.next<V3WatchMessage>();
+  ASSERT_TRUE(movable);
+  fall_behind();
+  const auto flow = backend.next<V3WatchFlow>();
+  ASSERT_TRUE(flow && flow->sends_away);
+  EXPECT_EQ(flow->call.token, movable->call.token);
+  ASSERT_TRUE(client_->alive());
+  EXPECT_TRUE(backend.idle());
+}
+
+TEST_F(FailoverTest, AWatchThatKeepsReturningIsServedAndSoIsItsConnection) {
+  fall_behind();
+  for (uint32_t i = 0; i < ReturningCalls::kReturnsMin; ++i) error_of(open_watch(go_));
+  open_watch(go_);
+  EXPECT_TRUE(backend.next<V3WatchMessage>());
+  client_->call(kPutPath, put(), go_);
+  EXPECT_TRUE(backend.next<V3Write>());
+}
+
+TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
+  backend.view.leader_id = 0;
+  backend.service = ServiceState{Freshness::kNoContact, /*sends_away=*/true, /*has_leader=*/false};
+  EXPECT_EQ(error_of(client_->call(kPutPath, put(), {go_.front(), {"hasleader", "true"}})),
+            "etcdserver: no leader");
+}
+
+TEST_F(FailoverTest, AnUnansweredRenewalEndsItsStreamAfterItHasReachedTheNode) {
+  fall_behind();
+  const int32_t stream = client_->open(kKeepAlivePath, go_);
+  etcdserverpb::LeaseKeepAliveRequest renewal;
+  renewal.set_id(7);
+  client_->write(stream, renewal.SerializeAsString());
+  const auto asked = backend.next<V3KeepAlive>();
+  EXPECT_TRUE(asked && asked->may_be_relayed);
+  EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
+}
+
+TEST_F(FailoverTest, AWaiterThatIsSentAwayKeepsItsKey) {
+  v3lockpb::LockRequest lock;
+  lock.set_name("lock");
+  lock.set_lease(7);
+  const int32_t stream = client_->call("/v3lockpb.Lock/Lock", lock, own_);
+  const auto join = backend.next<V3Write>();
+  ASSERT_TRUE(join);
+  etcdserverpb::TxnResponse joined;
+  joined.set_succeeded(true);
+  joined.mutable_header()->set_revision(9);
+  joined.add_responses();
+  joined.add_responses()->mutable_response_range()->add_kvs()->set_create_revision(3);
+  answer(join->call, joined);
+  ASSERT_TRUE(backend.next<V3Read>());
+  fall_behind();
+  EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
+  EXPECT_TRUE(backend.next<CancelCall>());
+  ASSERT_TRUE(client_->alive());
+  EXPECT_TRUE(backend.idle()) << "a write would delete the key";
+}
+
+}  // namespace
+}  // namespace rallypoint::server
