@@ -5,6 +5,7 @@
 #include <random>
 
 #include "client/method.h"
+#include "raft/base/movable.h"
 
 namespace rallypoint::client {
 namespace {
@@ -137,7 +138,12 @@ bool Dispatcher::send(ChannelCall& call) {
   Metadata metadata;
   if (!login_.token().empty()) metadata.emplace_back("token", login_.token());
   const Instant now = timers_.now();
-  if (may_be_sent_away(call, now)) metadata.emplace_back("rallypoint-movable", "1");
+  if (may_be_sent_away(call)) {
+    // The dialer has tried all other members before it came back, so a late answer is the best there is.
+    const bool has_returned =
+        now < sent_away_at_ + kNoOtherMemberTime && dialer_.connection()->where() == sent_away_by_;
+    metadata.emplace_back(kMovableMetadata, has_returned ? kMovableReturned : "1");
+  }
   if (!call.open_on(dialer_.connection(), std::move(metadata), now)) return false;
   call.token = login_.stamp();
   if (call.deadline && call.kind != ChannelCall::Kind::kStream && !call.options.held)
@@ -145,16 +151,11 @@ bool Dispatcher::send(ChannelCall& call) {
   return true;
 }
 
-bool Dispatcher::may_be_sent_away(const ChannelCall& call, Instant now) const {
-  if (!dialer_.has_other_endpoints()) return false;
-  const bool is_stream = call.kind == ChannelCall::Kind::kStream;
-  if (call.options.movable && !is_stream) return true;
-  // The dialer has tried all other members before it came back, so a late answer is the best there is.
-  if (now < sent_away_at_ + kNoOtherMemberTime && dialer_.connection()->where() == sent_away_by_)
-    return false;
-  if (is_stream) return call.options.movable;
-  return call.options.repeatable || !call.options.idempotency_key.empty() ||
-         call.kind == ChannelCall::Kind::kLogin;
+bool Dispatcher::may_be_sent_away(const ChannelCall& call) const {
+  const bool is_retried = call.kind == ChannelCall::Kind::kLogin ||
+                          (call.kind != ChannelCall::Kind::kStream &&
+                           (call.options.repeatable || !call.options.idempotency_key.empty()));
+  return (call.options.movable || is_retried) && dialer_.has_other_endpoints();
 }
 
 // ---- Waiting for a connection ----

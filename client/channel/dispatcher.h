@@ -75,7 +75,7 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
 
   const std::shared_ptr<CallSession>& session_for(const CallOptions& options);
   /// True if a member that is not current may end the call, because it can go on at another member.
-  [[nodiscard]] bool may_be_sent_away(const ChannelCall& call, Instant now) const;
+  [[nodiscard]] bool may_be_sent_away(const ChannelCall& call) const;
 
   boost::asio::io_context& loop_;
   Timers& timers_;

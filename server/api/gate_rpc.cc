@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/movable.h"
 #include "server/api/gate.h"
 #include "server/api/v3/handler.h"
 
@@ -125,12 +126,6 @@ Duration pause_before_refusal(const ReturningCalls::Try& call, Duration time_lef
   return time_left.us == 0 ? kLongest : std::clamp(Duration{time_left.us / 100}, kShortest, kLongest);
 }
 
-/// A watch that has kept returning is sent away again after this time, because other members may have
-/// recovered. One that still gets its events stays longer, since a compaction in the gap would cancel it.
-Duration stay_of_returned_watch(Freshness freshness) {
-  return Duration::seconds(freshness == Freshness::kBehind ? 10 : 2);
-}
-
 }  // namespace
 
 /// An RPC that is audited, may be refused, or waits for its admission. Its handler is made only after that.
@@ -184,18 +179,20 @@ class Gate::GuardedRpc final : public RpcHandler {
     rpc_.finish(refusal(state));
   }
   void on_not_current(ServiceState state) override {
-    if (returned_at_ && !is_watch()) return;
-    // Otherwise the member has been current since the watch returned.
-    if (ReturningCalls& calls = *rpc_.returning_calls();
-        returned_at_ && calls.depends_on_member(rpc_.now())) {
-      calls.on_returned_stream(rpc_.now());
-      if (rpc_.now() - *returned_at_ < stay_of_returned_watch(state.freshness)) return;
+    ReturningCalls& calls = *rpc_.returning_calls();
+    if (returned_at_ && rpc_.now() - *returned_at_ < stay_of_returned_call(state.freshness)) {
+      if (is_watch()) calls.on_returned_stream(rpc_.now());
+      return;
     }
-    if (handler_) return handler_->on_not_current(state);
-    // The admission waits for a read index.
-    if (!has_begun_ || awaits_refusal_ || waiting_.empty() || !must_refuse(state, waiting_.front())) return;
-    admission_.cancel();
-    rpc_.finish(refusal(state));
+    // A write that has returned would fail if it were sent away again.
+    if (returned_at_ && !is_repeated() && v3::failover_of(rpc_, state) == v3::Failover::kEtcdGo) return;
+    if (handler_) {
+      handler_->on_not_current(state);
+    } else if (has_begun_ && !awaits_refusal_ && !waiting_.empty() && must_refuse(state, waiting_.front())) {
+      admission_.cancel();  // It waits for a read index.
+      rpc_.finish(refusal(state));
+    }
+    if (returned_at_ && is_finished_) calls.on_refusal(try_, rpc_.now());
   }
   void on_cancel() override {
     if (handler_) return handler_->on_cancel();
@@ -224,9 +221,13 @@ class Gate::GuardedRpc final : public RpcHandler {
            v3::needs_current_member(method_, message, state.freshness);
   }
 
+  /// True if the call only reads, so that the Go client loses nothing when it is ended at any time.
+  [[nodiscard]] bool is_repeated() const {
+    return is_watch() || method_.request == etcdserverpb::RangeRequest::descriptor();
+  }
+
   [[nodiscard]] Status refusal(ServiceState state) const {
-    const bool is_repeated = is_watch() || method_.request == etcdserverpb::RangeRequest::descriptor();
-    return v3::unexecuted_error(v3::failover_of(rpc_, state), state.freshness, is_repeated);
+    return v3::unexecuted_error(v3::failover_of(rpc_, state), state.freshness, is_repeated());
   }
 
   void begin(std::string_view message) {
@@ -242,21 +243,25 @@ class Gate::GuardedRpc final : public RpcHandler {
     rpc_.wake_after(pause_before_refusal(try_, rpc_.time_left()));
   }
 
-  /// Counts this try. Our client knows by itself when it has no other member.
+  /// Our client says so itself. For the Go client, this counts the tries of the call.
   bool has_no_other_member(ServiceState state, std::string_view message) {
+    const bool can_serve = state.freshness != Freshness::kNoData;
+    if (v3::failover_of(rpc_, state) == v3::Failover::kOwn)
+      return can_serve && rpc_.metadata(kMovableMetadata) == kMovableReturned;
     ReturningCalls* calls = rpc_.returning_calls();
-    if (calls == nullptr || v3::failover_of(rpc_, state) != v3::Failover::kEtcdGo) return false;
+    if (calls == nullptr) return false;
     const Instant now = rpc_.now();
     const std::hash<std::string_view> hash;
     try_ = {.hash = hash(method_.path) ^ hash(message), .is_stream = is_watch()};
     if (const Duration left = rpc_.time_left(); left.us != 0) try_.deadline = now + left;
     try_ = calls->on_arrival(try_, now);
-    if (state.freshness == Freshness::kNoData) return false;
-    if (try_.returns < ReturningCalls::kReturnsMin && !calls->depends_on_member(now)) return false;
+    if (!can_serve || (try_.returns < ReturningCalls::kReturnsMin && !calls->depends_on_member(now)))
+      return false;
     if (is_watch()) calls->on_returned_stream(now);
-    // A write without a deadline would time out after some seconds, and the refusals last longer.
-    return try_.deadline || is_watch() || state.freshness == Freshness::kBehind ||
-           method_.request == etcdserverpb::RangeRequest::descriptor();
+    // If this member applies nothing, a write without a deadline times out after 7 s. The client's 100 tries
+    // last longer, so further refusals give it the better chance.
+    const bool is_login = method_.request == etcdserverpb::AuthenticateRequest::descriptor();
+    return try_.deadline || is_repeated() || is_login || state.freshness == Freshness::kBehind;
   }
 
   void admit() {

@@ -112,8 +112,8 @@ std::string why_not_healthy(const ClusterView& view) {
   if (std::string local = why_not_local(view); !local.empty()) return local;
   if (!view.unhealthy_reason.empty()) return view.unhealthy_reason;
   if (!view.has_leader()) return "RAFT NO LEADER";
-  // The view may show the registration a moment before the end of the start.
-  return view.service.freshness <= Freshness::kNoData ? "" : describe(view.service.freshness);
+  // A start ends a moment after the registration, so the probe's own read decides meanwhile.
+  return view.service.is_starting() ? "" : describe(view.service.freshness);
 }
 
 void HealthHandler::handle(const HttpRequest& request, Responder& responder) const {

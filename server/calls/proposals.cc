@@ -153,6 +153,14 @@ std::optional<Proposals::Waiter> Proposals::finish(uint64_t sequence) {
   return end(writes_.take(it));
 }
 
+bool Proposals::withdraw_unproposed(const Call& call, Kind kind) {
+  if (withdraw(call, kind)) return true;
+  const auto it = writes_.find_call(call);
+  if (it == writes_.end() || it->second.kind != kind || it->second.proposed) return false;
+  end(writes_.take(it));
+  return true;
+}
+
 void Proposals::refuse_late(Instant now, const std::function<void(const Waiter&)>& refused) {
   queue_.forget_failures(now);
   if (!window_.is_advancing(now)) return;

@@ -276,7 +276,7 @@ void NodeLoop::start_read_tasks() {
 }
 
 void NodeLoop::take_sample() {
-  const bool is_current = replica_.has_leader() && !replica_.is_loading() && requests_.readiness().is_ready();
+  const bool is_current = replica_.has_leader() && !replica_.is_loading() && service_state().is_current();
   monitor_.sample(view_.view(), is_current ? &machine().rally().jobs() : nullptr,
                   requests_.rally().cluster_now(machine(), replica_.now));
 }

@@ -42,7 +42,9 @@ ViewRole view_role_of(const Replica& replica) {
 
 /// A start and a full disk have lines of their own.
 void log_freshness_change(ServiceState before, ServiceState after) {
-  const auto is_logged = [](ServiceState state) { return state.freshness > Freshness::kNoRoom; };
+  const auto is_logged = [](ServiceState state) {
+    return !state.is_current() && !state.is_starting() && state.freshness != Freshness::kNoRoom;
+  };
   if (is_logged(after) && !is_logged(before)) log_warning(describe(after.freshness));
   if (is_logged(before) && after.is_current()) log_info("this member is current again");
 }

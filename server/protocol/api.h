@@ -152,6 +152,7 @@ struct RallyCall {
   KeySession session = {};
   bool has_waited_for_memory = false;  ///< so the node does not refuse it for its size
   uint64_t port = 0;  ///< If it came through a TCPStore port: a number of that port.
+  bool has_returned = false;  ///< Its caller has just tried the other members in vain.
 };
 
 /// The next part of a kRangeStream or V3Snapshot answer (Reply::final false) may come.
@@ -167,6 +168,8 @@ struct V3Defragment { Call call; Duration timeout = {}; };
 struct CancelCall {
   Call call;
   bool given_up = false;  ///< we hung up, as after a silence: the client may live, and believe that its call is held
+  /// The client stays. Only a v3 write that was never proposed ends, and it is answered with the reason kNotCurrent.
+  bool only_if_unproposed = false;
 };
 
 using Request = std::variant<V2Write, V2Read, V2Watch, CancelWatch, ChangeMember, V3Write, V3Read, V3KeepAlive, V3WatchMessage, V3WatchFlow,

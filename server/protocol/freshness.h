@@ -8,6 +8,7 @@
 #include <string_view>
 
 #include "raft/base/status.h"
+#include "raft/base/units.h"
 
 namespace rallypoint::server {
 
@@ -20,6 +21,9 @@ struct alignas(4) ServiceState {
   bool has_leader = true;
 
   [[nodiscard]] bool is_current() const { return freshness == Freshness::kCurrent; }
+  [[nodiscard]] bool is_starting() const {
+    return freshness == Freshness::kStarting || freshness == Freshness::kNoData;
+  }
   friend bool operator==(const ServiceState&, const ServiceState&) = default;
 };
 
@@ -30,7 +34,7 @@ struct FreshnessCause {
 };
 
 inline constexpr std::array<FreshnessCause, 6> kFreshnessCauses{{
-    {Freshness::kStarting, "starting", "no leader has registered it since its start"},
+    {Freshness::kStarting, "starting", "it has not caught up with a leader since its start"},
     {Freshness::kNoData, "no_data", "it has not received the cluster's data yet"},
     {Freshness::kNoRoom, "no_room", "it waits for room on its disk"},
     {Freshness::kNoContact, "no_contact", "no leader answers it; check the other members and the links"},
@@ -43,6 +47,13 @@ inline std::string describe(Freshness freshness) {
   for (const FreshnessCause& cause : kFreshnessCauses)
     if (cause.freshness == freshness) return "this member is not current: " + std::string(cause.text);
   return {};
+}
+
+/// A call whose client has found no other member is served for this time, and then sent away again, because
+/// the others may have recovered. One that still gets its events stays longer, since a compaction between two
+/// tries would cancel a watch.
+constexpr Duration stay_of_returned_call(Freshness freshness) {
+  return Duration::seconds(freshness == Freshness::kBehind ? 10 : 2);
 }
 
 /// Ends a call that its client should send to another member. A write may have been executed.

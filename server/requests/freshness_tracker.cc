@@ -30,9 +30,7 @@ void FreshnessTracker::on_probe_applied(Instant asked) {
 void FreshnessTracker::update(const Facts& facts, Instant now) {
   const bool has_progress = std::exchange(applied_, facts.applied) != facts.applied;
   if (has_progress) progress_at_ = now;
-  // The registration follows all that was committed before the start, so it stands for the probes so far.
-  const bool is_new = facts.is_registered && !std::exchange(was_registered_, true);
-  if (is_new || (has_progress && RALLY_SERVER_BUG(kProgressCountsAsCurrent))) probes_.clear();
+  if (has_progress && RALLY_SERVER_BUG(kProgressCountsAsCurrent)) probes_.clear();
   lag_ = probes_.empty() ? Duration() : now - probes_.front();
   if (lag_ >= kShortLag) long_lag_at_ = now;
 
@@ -53,7 +51,7 @@ Freshness FreshnessTracker::judge(const Facts& facts, Instant now) const {
                                  ? lag_ >= kShortLag
                                  : is_lagging() && now - long_lag_at_ < kRecoveryTime;
   if (lag_ < lag_limit_ && !is_recovering) return Freshness::kCurrent;
-  if (!has_contact(now)) return Freshness::kNoContact;
+  if (!has_contact(now)) return state_.is_starting() ? Freshness::kStarting : Freshness::kNoContact;
   return lag_ >= kShortLag && now - progress_at_ >= lag_limit_ ? Freshness::kStalled : Freshness::kBehind;
 }
 

@@ -76,7 +76,6 @@ class FreshnessTracker {
   Index applied_;
   Instant progress_at_;  ///< When applied_ last grew.
   Instant long_lag_at_;  ///< When the lag was last at least kShortLag.
-  bool was_registered_ = false;
 };
 
 }  // namespace rallypoint::server

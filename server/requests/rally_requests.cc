@@ -142,7 +142,7 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
   }
   if (!service_.has_leader && allows_stale_answer(open.request))
     return move_to_long_reads(open, context, /*is_stale=*/true);
-  if (must_leave(open, context.machine)) return redirect(open, context);
+  if (must_leave(open, context)) return redirect(open, context);
   // This member may not have applied the raise of the version yet, so a refusal waits for a read index.
   if (open.request.logged && check_version(open.request, context.machine).is_ok())
     return propose(open, context);
@@ -435,17 +435,19 @@ void RallyRequests::send_away(const RequestContext& context) {
   if (!service_.sends_away && lag_ < liveness::kLeaderlessMin) return;
   for (auto it = calls_.begin(); it != calls_.end();) {
     OpenCall& open = (it++)->second;
-    if (must_leave(open, context.machine)) redirect(open, context);
+    if (must_leave(open, context)) redirect(open, context);
   }
 }
 
 /// An agent's limits hold whatever the election timeout is, and also if it has no other member to go to.
-bool RallyRequests::must_leave(const OpenCall& open, const StateMachine& machine) const {
-  const bool can_move = open.request.movable && service_.sends_away;
+bool RallyRequests::must_leave(const OpenCall& open, const RequestContext& context) const {
+  const bool may_stay =
+      open.request.has_returned && context.now - open.admitted < stay_of_returned_call(service_.freshness);
+  const bool can_move = open.request.movable && service_.sends_away && !may_stay;
   if (open.agent.empty()) return can_move;
   // The other members may have no leader either, so the agent stays for as long as its seat is safe.
   if (!service_.has_leader || service_.freshness == Freshness::kNoContact)
-    return lag_ >= liveness::kLeaderlessMin && lag_ >= leaderless_limit(open, machine);
+    return lag_ >= liveness::kLeaderlessMin && lag_ >= leaderless_limit(open, context.machine);
   // This member may lack the end of a round, so it must not keep an agent from reaching its fence.
   return can_move || (open.request.kind == rendezvous::Kind::kWatch && lag_ >= liveness::kLeaderlessMax);
 }

@@ -117,7 +117,7 @@ class RallyRequests {
   OpenCall* find(Call call);
   [[nodiscard]] Instant step_deadline(const OpenCall& open, Instant now) const;
   [[nodiscard]] static WriteKey write_key(const OpenCall& open, Instant now);
-  [[nodiscard]] bool must_leave(const OpenCall& open, const StateMachine& machine) const;
+  [[nodiscard]] bool must_leave(const OpenCall& open, const RequestContext& context) const;
   [[nodiscard]] static Duration leaderless_limit(const OpenCall& open, const StateMachine& machine);
 
   Settings settings_;

@@ -105,7 +105,7 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
           return lighthouse_calls_.admit(std::move(call), context.now);
         rally_.admit(std::move(call), context);
       },
-      [&](CancelCall& cancellation) { cancel(cancellation, context.now); },
+      [&](CancelCall& cancellation) { cancel(cancellation, context); },
       [&](auto&) { RALLY_CHECK(false, "the node loop must handle this kind of request:", request.index()); },
   };
   std::visit(handlers, request);
@@ -127,12 +127,18 @@ void Requests::take_relayed_renewals(NodeId from, const Bytes& questions, const 
   renewals_.tick(context.now);
 }
 
-void Requests::cancel(const CancelCall& request, Instant now) {
+void Requests::cancel(const CancelCall& request, const RequestContext& context) {
+  if (request.only_if_unproposed) {
+    const ServiceState state = freshness_.state();
+    if (!state.is_current() && queues_.proposals.withdraw_unproposed(request.call, Proposals::Kind::kV3))
+      v3_.writes().fail_write(request.call, not_current_error(state.freshness), context.at);
+    return;
+  }
   gate_.cancel(request.call);
   relay_.cancel(request.call);
   lighthouse_calls_.cancel(request.call);
   if (!RALLY_SERVER_BUG(kVanishedClientStays)) v3_.cancel(request.call);
-  rally_.cancel(request.call, now,
+  rally_.cancel(request.call, context.now,
                 request.given_up ? AgentLiveness::End::kGivenUp : AgentLiveness::End::kBroken);
 }
 

@@ -161,7 +161,7 @@ class Requests {
 
  private:
   void admit(Request&& request, const RequestContext& context, const v2::Clock& clock);
-  void cancel(const CancelCall& request, Instant now);
+  void cancel(const CancelCall& request, const RequestContext& context);
   void write_applied(const Proposals::Waiter& waiter, Effects::Answer& answer, const RequestContext& context);
   void write_applied_by_snapshot(const Proposals::Waiter& waiter, const RequestContext& context);
   void write_refused(const Proposals::Waiter& waiter, Instant now, const RaftPosition& at);

@@ -4,9 +4,8 @@
 // one. With one, or while no member is current, the same call keeps returning, and refusing it again would
 // only make it fail or lose its watch. Such a call is served like those of other clients.
 //
-// A call is recognized by its method, its first message and its deadline. Equal calls without a deadline may
-// be a loop of the program, so they count only if they return after the pause that the client makes between
-// two tries.
+// A call is recognized by its method, its first message and its deadline. Equal calls may also be a loop of
+// the program, so they count only if they return after the pause that the client makes between two tries.
 //
 // Owned by the connection; the net loop's thread only. Pure.
 #pragma once
@@ -41,7 +40,7 @@ class ReturningCalls {
     });
     if (earlier == refused_.rend()) return call;
     const Duration gap = now - earlier->at;
-    const bool is_return = call.is_stream || call.deadline || (kRetryGapMin <= gap && gap <= kRetryGapMax);
+    const bool is_return = call.is_stream || (kRetryGapMin <= gap && gap <= kRetryGapMax);
     call.deadline = earlier->call.deadline;
     call.refusals = earlier->call.refusals + 1;
     call.returns = is_return ? earlier->call.returns + 1 : 0;

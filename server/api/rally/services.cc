@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <memory>
 
+#include "raft/base/movable.h"
 #include "rendezvous/dispatch.h"
 #include "rendezvous/store/store_request.h"
 #include "server/api/key_session.h"
@@ -65,8 +66,11 @@ class RallyHandler final : public RpcHandler {
       return rpc_.finish(Status::invalid_argument("rallypoint-idempotency-key: at most 128 bytes"));
     called_ = true;
     // A question has a use for the key too: there may be something to take by then.
-    rpc_.submit(RallyCall{audited_call(request), Row::kRow.kind, Bytes(request.SerializeAsString()), is_logged(request), rpc_.time_left(),
-                          std::string(key), is_patient(request), !rpc_.metadata("rallypoint-movable").empty(), key_session(rpc_)});
+    const std::string_view movable = rpc_.metadata(kMovableMetadata);
+    RallyCall call{audited_call(request), Row::kRow.kind, Bytes(request.SerializeAsString()), is_logged(request), rpc_.time_left(),
+                   std::string(key), is_patient(request), !movable.empty(), key_session(rpc_)};
+    call.has_returned = movable == kMovableReturned;
+    rpc_.submit(std::move(call));
   }
   void on_reply(Reply&& reply) override {
     if (const auto* message = std::get_if<Bytes>(&reply.body)) {

@@ -1,5 +1,6 @@
 #include "server/api/v3/failover.h"
 
+#include "raft/base/movable.h"
 #include "server/api/v3/validate.h"
 #include "server/protocol/errors.h"
 
@@ -25,7 +26,7 @@ bool is_serializable_read(const RpcMethod& method, std::string_view message) {
 Failover failover_of(const Rpc& rpc, ServiceState state) {
   const bool hears_no_leader = !state.has_leader && state.freshness != Freshness::kNoData;
   if (hears_no_leader && rpc.metadata("hasleader") == "true") return Failover::kNone;
-  if (!rpc.metadata("rallypoint-movable").empty()) return Failover::kOwn;
+  if (!rpc.metadata(kMovableMetadata).empty()) return Failover::kOwn;
   return rpc.metadata("client-api-version").empty() ? Failover::kNone : Failover::kEtcdGo;
 }
 
@@ -44,14 +45,16 @@ bool needs_current_member(const RpcMethod& method, std::string_view message, Fre
          !is_serializable_read(method, message);
 }
 
+/// See isSafeRetryMutableRPC in etcd's client/v3/retry.go. The text is one of gRPC's.
+Status with_text_for_repetition(const Status& error) {
+  return {Code::kUnavailable, "there is no connection available", error.reason()};
+}
+
 Status unexecuted_error(Failover client, Freshness freshness, bool is_repeated) {
   const Status error = freshness == Freshness::kNoData
                            ? Status(Code::kUnavailable, kNoClusterDataText, Reason::kNoClusterData)
                            : not_current_error(freshness);
-  if (client != Failover::kEtcdGo || is_repeated) return error;
-  // That client repeats a write or a login only after this text of gRPC (isSafeRetryMutableRPC in etcd's
-  // client/v3/retry.go).
-  return {Code::kUnavailable, "there is no connection available", error.reason()};
+  return client != Failover::kEtcdGo || is_repeated ? error : with_text_for_repetition(error);
 }
 
 }  // namespace rallypoint::server::v3

@@ -26,6 +26,9 @@ Failover failover_of(const Rpc& rpc, ServiceState state);
 /// False if the member serves this new call although it is not current.
 bool needs_current_member(const RpcMethod& method, std::string_view message, Freshness freshness);
 
+/// Gives the error the only text after which the Go client repeats a write. The call was never proposed.
+Status with_text_for_repetition(const Status& error);
+
 /// The error for a call that was never proposed. `is_repeated` says that the Go client repeats it after any
 /// text.
 Status unexecuted_error(Failover client, Freshness freshness, bool is_repeated);

@@ -8,7 +8,8 @@ namespace {
 
 constexpr size_t kIdempotencyKeyMax = 128;
 constexpr int kElectionsWithoutLeader = 3;
-/// After so many ticks, a client without another member has shown that. They end within 5 s of the member's fault.
+/// Within so many ticks, the watch of a client without another member has returned (server/rpc/returning_calls.h).
+/// They end less than 5 s after the member's fault.
 constexpr uint8_t kTicksOfWaitingWrite = 4;
 
 /// etcd accepts no client before its first election, so a watch that starts together with a new cluster does not expect
@@ -38,10 +39,12 @@ void V3Handler::send_away(Failover client, Freshness freshness) {
   if (awaits_ == Awaits::kLinearizableRead) return fail(unexecuted_error(client, freshness, /*is_repeated=*/false));
   if (awaits_ != Awaits::kWrite) return;
   if (client == Failover::kOwn) return fail(not_current_error(freshness));
-  // The Go client must not repeat a write that may be executed, so it can only time out. One without a deadline does so early,
-  // because the program may hold up others, as with the key of a lock.
-  if (rpc_.time_left().us != 0 || rpc_.returning_calls()->depends_on_member(rpc_.now())) return;
-  if (++ticks_not_current_ == kTicksOfWaitingWrite) fail(kTimeout);
+  if (rpc_.returning_calls()->depends_on_member(rpc_.now())) return;
+  if (ticks_not_current_ == 0) rpc_.submit(CancelCall{.call = rpc_.call(), .only_if_unproposed = true});
+  if (ticks_not_current_ < kTicksOfWaitingWrite) ++ticks_not_current_;
+  // The Go client must not repeat a write that was proposed. If this member applies nothing, that can only time out. One without
+  // a deadline does so early, because its program may hold up others, as with the key of a lock.
+  if (ticks_not_current_ == kTicksOfWaitingWrite && rpc_.time_left().us == 0 && freshness != Freshness::kBehind) fail(kTimeout);
 }
 
 bool V3Handler::parse(std::string_view bytes, google::protobuf::Message& message) {
@@ -77,6 +80,8 @@ void UnaryHandler::on_reply(Reply&& reply) {
     return rpc_.finish(Status::ok());
   }
   const auto* status = std::get_if<Status>(&reply.body);
+  // Only a write that send_away() has withdrawn gets this reason from the node.
+  if (status != nullptr && status->reason() == Reason::kNotCurrent) return finish(with_text_for_repetition(*status));
   finish(status != nullptr && !status->is_ok() ? *status : Status::internal("the node gave an answer of another kind"));
 }
 

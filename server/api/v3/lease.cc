@@ -114,8 +114,9 @@ class KeepAliveHandler final : public StreamHandler {
     submit(V3KeepAlive{rpc_.call(), request.id(), /*may_be_relayed=*/true});
   }
 
-  /// The stream stays for as long as the leader answers its renewals.
+  /// The stream stays for as long as its renewals get answers. At a member that is only behind they do, late at worst.
   void send_away(Failover, Freshness freshness) override {
+    if (freshness == Freshness::kBehind) return;
     const bool is_answered = std::exchange(has_new_answer_, false) && freshness != Freshness::kNoContact;
     if (!waiting_.empty() && !is_answered) fail(not_current_error(freshness));
   }

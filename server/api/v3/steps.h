@@ -31,8 +31,7 @@ class StepsHandler : public V3Handler {
 
   /// Only our client asks again after a step that has written.
   void send_away(Failover client, Freshness freshness) override {
-    if (client == Failover::kOwn) return fail(not_current_error(freshness));
-    V3Handler::send_away(client, freshness);
+    if (client == Failover::kOwn) fail(not_current_error(freshness));
   }
 
   /// `temporary_key`: see V3Write.

@@ -290,7 +290,7 @@ TEST_F(RallyCalls, AMemberThatKnowsOfNoLeaderSendsItsAgentsAwayBeforeTheyAreGive
   follower.cut_off = true;
   nodes.run(Duration::seconds(7));
   EXPECT_FALSE(follower.answered(held)) << "it may come back in time";
-  nodes.run(Duration::millis(1500));  // given up at 1 + 12 s at the earliest; 3 s of that are its reconnect window
+  nodes.run(Duration::millis(1700));  // given up at 1 + 12 s at the earliest; 3 s of that are its reconnect window
   EXPECT_THAT(answer(follower, held), HasSubstr("Unavailable: this member knows of no leader"));
   EXPECT_FALSE(follower.answered(other)) << "nobody's life hangs on it";
 }
@@ -317,7 +317,7 @@ TEST_F(RallyCalls, AMemberWhoseDiskHangsSendsAwayWhoCanAskAnother) {
   nodes.run(Duration::seconds(1));
   EXPECT_TRUE(nodes.leader()->answered(last)) << "the round is complete";
   EXPECT_FALSE(follower.answered(movable)) << "a disk may be slow for a moment";
-  nodes.run(Duration::millis(1500));
+  nodes.run(Duration::millis(1700));
   EXPECT_THAT(answer(follower, movable), HasSubstr("Unavailable: this member is behind the others"));
   const uint64_t again = join(*nodes.leader(), "n1", true);
   ASSERT_TRUE(nodes.run_until([&] { return nodes.leader()->answered(again); }));

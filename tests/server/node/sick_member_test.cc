@@ -137,6 +137,28 @@ TEST_F(SickMemberTest, AFollowerWithoutRoomSendsClientsAwayButRenewsTheirLeases)
   EXPECT_EQ(renew(), "10");
 }
 
+TEST_F(SickMemberTest, OnlyAWriteThatNoLeaderWasGivenIsWithdrawn) {
+  etcdserverpb::PutRequest request;
+  request.set_key("k");
+  const auto put = [&] {
+    return sick_->ask(V3Write{{}, V3WriteKind::kPut, Bytes(request.SerializeAsString()), {}, {}});
+  };
+  sick_->cut_off = true;
+  const uint64_t forwarded = put();
+  nodes_.run(Duration::seconds(1));
+  const uint64_t held = put();
+  nodes_.run(Duration::seconds(2));
+  std::vector<Request> batch;
+  for (const uint64_t token : {forwarded, held})
+    batch.emplace_back(CancelCall{.call = {&sick_->answers, token}, .only_if_unproposed = true});
+  sick_->post(std::move(batch));
+  EXPECT_EQ(std::get<Status>(await(*sick_, held).body).reason(), Reason::kNotCurrent);
+  sick_->cut_off = false;
+  EXPECT_TRUE(std::holds_alternative<Bytes>(await(*sick_, forwarded).body));
+  nodes_.run(Duration::seconds(1));
+  EXPECT_EQ(sick_->loop->machine().v3().keyspace().revision(), 2);
+}
+
 TEST_F(SickMemberTest, TheAlarmNospaceLeavesAMemberCurrent) {
   etcdserverpb::AlarmRequest alarm;
   alarm.set_action(etcdserverpb::AlarmRequest::ACTIVATE);

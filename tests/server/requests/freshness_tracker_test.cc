@@ -112,6 +112,8 @@ TEST_F(FreshnessTest, AStartingMemberKeepsItsClientsForAnElection) {
   expect(Freshness::kStarting, false);
   facts_.is_registered = true;
   run(Duration::millis(10), Link::kStalled);
+  expect(Freshness::kStarting, false);
+  run(Duration::millis(10));
   expect(Freshness::kCurrent, false);
 }
 

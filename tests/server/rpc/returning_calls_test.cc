@@ -24,7 +24,8 @@ ReturningCalls::Try last_of_refused_calls(Duration gap,
 
 TEST(ReturningCalls, TriesOfOneCallHaveOneDeadline) {
   const auto retry = [](Instant) { return ReturningCalls::Try{.hash = 1, .deadline = Instant{60'000'000}}; };
-  EXPECT_EQ(last_of_refused_calls(Duration::millis(300), retry).returns, 19U);
+  EXPECT_EQ(last_of_refused_calls(Duration::millis(26), retry).returns, 19U);
+  EXPECT_EQ(last_of_refused_calls(Duration::millis(300), retry).returns, 0U) << "a loop with one context";
   const auto new_call = [](Instant now) {
     return ReturningCalls::Try{.hash = 1, .deadline = now + Duration::seconds(5)};
   };

@@ -19,7 +19,7 @@ class FailoverTest : public Http2Test {
     client_.emplace(server->port());
     ASSERT_TRUE(client_->greet());
   }
-  void fall_behind() { backend.service = ServiceState{Freshness::kBehind, /*sends_away=*/true}; }
+  void stall() { backend.service = ServiceState{Freshness::kStalled, /*sends_away=*/true}; }
   /// Returns the text of the call's error, which must be Unavailable.
   std::string error_of(int32_t stream) {
     const RawH2Client::Stream& answer = client_->wait(stream);
@@ -38,7 +38,7 @@ class FailoverTest : public Http2Test {
 };
 
 TEST_F(FailoverTest, NewCallsAreRefusedBeforeTheyReachTheNode) {
-  fall_behind();
+  stall();
   EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText);
   EXPECT_THAT(error_of(client_->call(kRangePath, range(), go_)), testing::HasSubstr("not current"));
   EXPECT_THAT(error_of(open_watch(go_)), testing::HasSubstr("not current"));
@@ -47,7 +47,7 @@ TEST_F(FailoverTest, NewCallsAreRefusedBeforeTheyReachTheNode) {
 }
 
 TEST_F(FailoverTest, OtherClientsAndCallsAboutTheMemberGoOn) {
-  fall_behind();
+  stall();
   client_->call(kPutPath, put());
   EXPECT_TRUE(backend.next<V3Write>());
   etcdserverpb::RangeRequest serializable = range();
@@ -65,14 +65,30 @@ TEST_F(FailoverTest, OtherClientsAndCallsAboutTheMemberGoOn) {
 TEST_F(FailoverTest, AProposedWriteNeverGetsTheTextAfterWhichItIsRepeated) {
   const int32_t write = client_->call(kPutPath, put(), go_);
   ASSERT_TRUE(backend.next<V3Write>());
-  fall_behind();
+  stall();
   EXPECT_EQ(error_of(write), "etcdserver: request timed out");
+}
+
+TEST_F(FailoverTest, AWriteThatTheNodeWithdrawsIsRepeated) {
+  const int32_t write = client_->call(kPutPath, put(), {go_.front(), {"grpc-timeout", "60S"}});
+  ASSERT_TRUE(backend.next<V3Write>());
+  stall();
+  const auto withdrawal = backend.next<CancelCall>();
+  ASSERT_TRUE(withdrawal && withdrawal->only_if_unproposed);
+  answer(withdrawal->call, not_current_error(Freshness::kStalled));
+  EXPECT_EQ(error_of(write), kRepeatText);
+}
+
+TEST_F(FailoverTest, OurClientIsServedIfItHasTriedTheOtherMembers) {
+  stall();
+  client_->call(kPutPath, put(), {{"rallypoint-movable", "returned"}});
+  EXPECT_TRUE(backend.next<V3Write>());
 }
 
 TEST_F(FailoverTest, AWaitingReadIsEndedAtOnce) {
   const int32_t read = client_->call(kRangePath, range(), go_);
   ASSERT_TRUE(backend.next<V3Read>());
-  fall_behind();
+  stall();
   EXPECT_EQ(error_of(read), kRepeatText);
   EXPECT_TRUE(backend.next<CancelCall>());
 }
@@ -83,7 +99,7 @@ TEST_F(FailoverTest, OnlyWatchesThatResumeSilentlyAreSentAway) {
   open_watch(go_);
   const auto movable = backend.next<V3WatchMessage>();
   ASSERT_TRUE(movable);
-  fall_behind();
+  stall();
   const auto flow = backend.next<V3WatchFlow>();
   ASSERT_TRUE(flow && flow->sends_away);
   EXPECT_EQ(flow->call.token, movable->call.token);
@@ -92,11 +108,11 @@ TEST_F(FailoverTest, OnlyWatchesThatResumeSilentlyAreSentAway) {
 }
 
 TEST_F(FailoverTest, AWatchThatKeepsReturningIsServedAndSoIsItsConnection) {
-  fall_behind();
+  stall();
   for (uint32_t i = 0; i < ReturningCalls::kReturnsMin; ++i) error_of(open_watch(go_));
   open_watch(go_);
   EXPECT_TRUE(backend.next<V3WatchMessage>());
-  client_->call(kPutPath, put(), go_);
+  client_->call(kPutPath, put(), {go_.front(), {"grpc-timeout", "60S"}});
   EXPECT_TRUE(backend.next<V3Write>());
 }
 
@@ -108,7 +124,7 @@ TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
 }
 
 TEST_F(FailoverTest, AnUnansweredRenewalEndsItsStreamAfterItHasReachedTheNode) {
-  fall_behind();
+  stall();
   const int32_t stream = client_->open(kKeepAlivePath, go_);
   etcdserverpb::LeaseKeepAliveRequest renewal;
   renewal.set_id(7);
@@ -132,7 +148,7 @@ TEST_F(FailoverTest, AWaiterThatIsSentAwayKeepsItsKey) {
   joined.add_responses()->mutable_response_range()->add_kvs()->set_create_revision(3);
   answer(join->call, joined);
   ASSERT_TRUE(backend.next<V3Read>());
-  fall_behind();
+  stall();
   EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
   EXPECT_TRUE(backend.next<CancelCall>());
   ASSERT_TRUE(client_->alive());
