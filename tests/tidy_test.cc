@@ -99,7 +99,7 @@ const std::vector<Arrow>& arrows() {
       // The data directory, and what happens to it before a node runs.
       {"server/directory/", {"server/config/", "server/coordination/cluster_info.", "server/state/", "server/system/", "server/obs/logging.h",
         "server/threads/snapshot_point.h", "storage/engine/", "storage/fs/", "storage/snapshot/", "storage/wal/", "raft/"}},
-      {"server/founding/", {"server/directory/", "server/config/options.h", "server/coordination/cluster_info.", "server/protocol/api.h",
+      {"server/founding/", {"server/directory/", "server/config/", "server/coordination/cluster_info.", "server/protocol/api.h",
         "server/tls/member_tls.h", "server/transport/cluster_query.h", "storage/etcd_files/etcd_hashes.h", "storage/snapshot/snapshot_file.h", "raft/"}},
       {"server/migration/", {"server/directory/", "server/auth/crypto.h", "server/config/", "server/coordination/cluster_info.", "server/state/",
         "server/system/", "server/obs/logging.h", "storage/", "raft/base/"}},

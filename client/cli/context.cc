@@ -45,6 +45,7 @@ ChannelOptions channel_options(const GlobalOptions& global, std::vector<std::str
 /// The remedy for each reason. {0} is "--" or "--dest-".
 constexpr std::pair<Reason, std::string_view> kRemedies[] = {
     {Reason::kNoClusterData, "Name a member that has it in {0}endpoints, or wait."},
+    {Reason::kNotCurrent, "`rallypoint status` shows which members can serve."},
     {Reason::kTooManyConnections, "Close other clients, or name another member in {0}endpoints."},
     {Reason::kUserEmpty,
      "Authentication is enabled. Log in with {0}user=NAME, or use a client certificate."},

@@ -258,10 +258,10 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (!can_serve || (try_.returns < ReturningCalls::kReturnsMin && !calls->depends_on_member(now)))
       return false;
     if (is_watch()) calls->on_returned_stream(now);
-    // If this member applies nothing, a write without a deadline times out after 7 s. The client's 100 tries
-    // last longer, so further refusals give it the better chance.
-    const bool is_login = method_.request == etcdserverpb::AuthenticateRequest::descriptor();
-    return try_.deadline || is_repeated() || is_login || state.freshness == Freshness::kBehind;
+    // If this member applies nothing, a write of keys without a deadline fails after 7 s. The client's 100
+    // tries last longer, so further refusals give it the better chance.
+    const bool writes_keys = method_.path.starts_with("/etcdserverpb.KV/") && !is_repeated();
+    return try_.deadline || !writes_keys || state.freshness == Freshness::kBehind;
   }
 
   void admit() {

@@ -151,7 +151,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
 
 MemberNetwork Node::network() {
   return {.send = [this](std::vector<raft::Message>&& messages) { transport_->send(std::move(messages)); },
-          .send_app = [this](NodeId to, uint8_t type, Bytes payload) { transport_->send_app(to, type, std::move(payload)); },
+          .send_app = [this](NodeId to, uint8_t type, Bytes payload) { send_app(to, type, std::move(payload)); },
           .members_changed = [this](const StateMachine& machine) { transport_->set_cluster(facts_of(machine)); },
           .serve = [this] { shared_->serve_sockets(); },
           .flush = [this] { shared_->executor().run_posted(); },
@@ -271,6 +271,11 @@ ClusterView Node::cluster_view() const {
   if (options_.requires_authentication() && view.has_leader() && view.unhealthy_reason.empty())
     if (const auto policy = auth_policy(); policy == nullptr || !policy->enabled) view.unhealthy_reason = kAuthenticationPending;
   return view;
+}
+
+void Node::send_app(NodeId to, uint8_t type, Bytes payload) {
+  const bool is_urgent = is_urgent_app(type, payload.size());
+  transport_->send_app(to, type, std::move(payload), is_urgent);
 }
 
 void Node::on_messages(std::vector<raft::Message>&& messages) { member_->post(std::move(messages)); }

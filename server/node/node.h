@@ -83,6 +83,7 @@ class Node final : public Backend, public TransportHandler {
   }
 
  private:
+  void send_app(NodeId to, uint8_t type, Bytes payload);
   void on_messages(std::vector<raft::Message>&& messages) override;
   void on_app(NodeId from, uint8_t type, Bytes payload) override;
   void on_peer_lost(NodeId peer) override;
@@ -119,7 +120,7 @@ class Node final : public Backend, public TransportHandler {
   NodeNews news_;                  ///< guarded by mutex_
   Status lack_of_room_;            ///< likewise
   Doctor doctor_{{options_, *this, clock_, surroundings_.tls},
-                 [this](NodeId to, Bytes message) { transport_->send_app(to, kDoctorMessage, std::move(message)); }};
+                 [this](NodeId to, Bytes message) { send_app(to, kDoctorMessage, std::move(message)); }};
 };
 
 }  // namespace rallypoint::server

@@ -37,10 +37,16 @@ enum PeerAppType : uint8_t {
   kLighthouseAnswers = 11,
   kRestartNotice = 12,
   kMemberCondition = 13,
-  // These two must overtake the entries that a slow link holds, so they have numbers of urgent messages.
-  kRelayedRenewals = 128,
-  kRelayedRenewalAnswers = 129,
+  kRelayedRenewals = 14,
+  kRelayedRenewalAnswers = 15,
 };
+
+/// True if the message must overtake the entries that a slow link holds. A large report of the doctor would
+/// delay heartbeats.
+constexpr bool is_urgent_app(uint8_t type, size_t bytes) {
+  return type == kRelayedRenewals || type == kRelayedRenewalAnswers ||
+         (type == kDoctorMessage && bytes <= 16 << 10);
+}
 
 struct PeerApp {
   NodeId from;

@@ -29,8 +29,9 @@ class ReturningCalls {
     uint64_t hash = 0;
     std::optional<Instant> deadline;
     bool is_stream = false;
-    uint32_t refusals = 0;  ///< Of equal calls just before this one.
-    uint32_t returns = 0;   ///< How many of these were surely earlier tries of the same call.
+    uint32_t refusals = 0;       ///< Of equal calls just before this one.
+    uint32_t returns = 0;        ///< How many of these were surely earlier tries of the same call.
+    uint32_t quick_returns = 0;  ///< How many of the last ones came without a pause.
   };
 
   /// Returns `call` with its counts.
@@ -40,10 +41,15 @@ class ReturningCalls {
     });
     if (earlier == refused_.rend()) return call;
     const Duration gap = now - earlier->at;
-    const bool is_return = call.is_stream || (kRetryGapMin <= gap && gap <= kRetryGapMax);
-    call.deadline = earlier->call.deadline;
-    call.refusals = earlier->call.refusals + 1;
-    call.returns = is_return ? earlier->call.returns + 1 : 0;
+    const Try& last = earlier->call;
+    call.deadline = last.deadline;
+    call.refusals = last.refusals + 1;
+    if (call.is_stream || (kRetryGapMin <= gap && gap <= kRetryGapMax)) {
+      call.returns = last.returns + 1;
+    } else if (gap < kRetryGapMin && last.quick_returns < kQuickReturnsMax) {
+      call.returns = last.returns;
+      call.quick_returns = last.quick_returns + 1;
+    }
     refused_.erase(std::next(earlier).base());
     return call;
   }
@@ -61,8 +67,10 @@ class ReturningCalls {
 
  private:
   static constexpr Duration kMemory = Duration::seconds(1);
-  /// The Go client waits 25 ms before it tries the same endpoint again.
-  static constexpr Duration kRetryGapMin = Duration::millis(15), kRetryGapMax = Duration::millis(100);
+  /// The Go client pauses for 25 ms whenever it has made as many tries as a quorum has members. If no member
+  /// is current, the others refuse the call in between.
+  static constexpr Duration kRetryGapMin = Duration::millis(15), kRetryGapMax = Duration::millis(150);
+  static constexpr uint32_t kQuickReturnsMax = 3;
   /// The deadline travels as the time that is left, so it varies with the delay of each try.
   static constexpr Duration kDeadlineError = Duration::millis(100);
   /// Further refusals are not remembered, so their calls count as new.

@@ -91,13 +91,13 @@ void Transport::Loop::send(std::vector<raft::Message>&& messages) {
   wake(was_empty);
 }
 
-void Transport::Loop::send_app(NodeId to, uint8_t type, Bytes payload) {
+void Transport::Loop::send_app(NodeId to, uint8_t type, Bytes payload, bool is_urgent) {
   bool was_empty = false;
   {
     std::lock_guard lock(mutex_);
     was_empty = mailbox_.empty() && app_mailbox_.empty();
     if (app_mailbox_.size() < options_.mailbox_messages_max) {
-      app_mailbox_.push_back({to, type, std::move(payload)});
+      app_mailbox_.push_back({to, type, std::move(payload), is_urgent});
     } else {
       stats_.dropped_app.fetch_add(1, std::memory_order_relaxed);
     }
@@ -153,7 +153,7 @@ void Transport::Loop::enqueue(const raft::Message& message) {
 }
 
 void Transport::Loop::enqueue(const App& app) {
-  Link* link = link_to(app.to, app.type >= kFirstUrgentApp ? Lane::kUrgent : Lane::kBulk);
+  Link* link = link_to(app.to, app.is_urgent ? Lane::kUrgent : Lane::kBulk);
   const char type = static_cast<char>(app.type);
   const std::span<const Bytes> payload(&app.payload, app.payload.empty() ? 0 : 1);
   if (link != nullptr && app.payload.size() < options_.frame_bytes_max &&

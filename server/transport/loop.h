@@ -34,7 +34,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void stop();
   void set_cluster(ClusterFacts facts);
   void send(std::vector<raft::Message>&& messages);
-  void send_app(NodeId to, uint8_t type, Bytes payload);
+  void send_app(NodeId to, uint8_t type, Bytes payload, bool is_urgent);
   [[nodiscard]] const TransportStats& stats() const { return stats_; }
 
  private:
@@ -54,6 +54,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
     NodeId to;
     uint8_t type = 0;
     Bytes payload;
+    bool is_urgent = false;
   };
 
   void wake(bool was_empty);

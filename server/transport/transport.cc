@@ -34,7 +34,7 @@ void Transport::start() { loop_->start(); }
 void Transport::stop() { loop_->stop(); }
 void Transport::set_cluster(ClusterFacts facts) { loop_->set_cluster(std::move(facts)); }
 void Transport::send(std::vector<raft::Message>&& messages) { loop_->send(std::move(messages)); }
-void Transport::send_app(NodeId to, uint8_t type, Bytes payload) { loop_->send_app(to, type, std::move(payload)); }
+void Transport::send_app(NodeId to, uint8_t type, Bytes payload, bool is_urgent) { loop_->send_app(to, type, std::move(payload), is_urgent); }
 const TransportStats& Transport::stats() const { return loop_->stats(); }
 
 }  // namespace rallypoint::server

@@ -160,9 +160,8 @@ class Transport {
   /// unreachable = dropped and counted.
   void send(std::vector<raft::Message>&& messages);
   /// For the node's own use (forwarded proposals and their answers): delivered in order or dropped. `payload` is not
-  /// copied, and must fit into frame_bytes_max. Types from kFirstUrgentApp on take the urgent lane.
-  static constexpr uint8_t kFirstUrgentApp = 128;
-  void send_app(NodeId to, uint8_t type, Bytes payload);
+  /// copied, and must fit into frame_bytes_max. An urgent one may overtake the others.
+  void send_app(NodeId to, uint8_t type, Bytes payload, bool is_urgent = false);
 
   [[nodiscard]] const TransportStats& stats() const;
 

@@ -36,6 +36,11 @@ def await_cause(node: Node, *expected: str) -> None:
     wait_for(f"{node.name} has the causes {expected}", lambda: tuple(causes(node)) == expected, 30)
 
 
+def await_held_write(node: Node) -> None:
+    idle = b"\netcd_server_proposals_pending 0\n"
+    wait_for(f"{node.name} holds the write", lambda: idle not in node.get("/metrics").body, 30)
+
+
 def test_operators_see_the_state_and_its_cause(relayed: tuple[Cluster, PeerRelays]) -> None:
     cluster, relays = relayed
     sick = cluster.followers()[0]
@@ -74,9 +79,23 @@ def test_a_write_of_etcds_client_with_one_endpoint_waits(relayed: tuple[Cluster,
     etcdctl = Cli(real_etcd.etcdctl(sick).program, sick.client_url)
     with concurrent.futures.ThreadPoolExecutor() as pool:
         put = pool.submit(etcdctl.ok, "--command-timeout=60s", "put", "k", "v", timeout=70)
-        pending = b"\netcd_server_proposals_pending 1\n"
-        wait_for("the member holds the write", lambda: pending in sick.get("/metrics").body, 30)
+        await_held_write(sick)
         relays.heal()
+        assert put.result() == "OK\n"
+
+
+def test_etcds_client_waits_at_the_last_member_of_its_three(relayed: tuple[Cluster, PeerRelays]) -> None:
+    real_etcd.require_server()
+    cluster, _ = relayed
+    survivor = cluster.followers()[0]
+    for node in cluster.others(survivor):
+        node.kill()
+    await_cause(survivor, "no_contact")
+    etcdctl = Cli(real_etcd.etcdctl(survivor).program, ",".join(node.client_url for node in cluster.nodes))
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        put = pool.submit(etcdctl.ok, "--command-timeout=60s", "put", "k", "v", timeout=70)
+        await_held_write(survivor)
+        cluster.others(survivor)[0].start()
         assert put.result() == "OK\n"
 
 

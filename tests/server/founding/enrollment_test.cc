@@ -86,7 +86,7 @@ class LoneFounder : public EnrollmentTest {
 };
 
 TEST_F(LoneFounder, WaitsForACallIfOtherMachinesCanReachIt) {
-  for (const char* listened : {"http://0.0.0.0:2380", "http://[::]:2380", "http://192.0.2.1:2380"}) {
+  for (const char* listened : {"http://0.0.0.0:2380", "http://[::]:2380", "http://10.0.0.1:2380"}) {
     start_alone(listened, url_of("a"));
     EXPECT_TRUE(holds_clients()) << listened;
     EXPECT_EQ(enrollment_->decide({}, Instant() + kWaitForCallers).kind, EnrollmentKind::kFound);

@@ -41,6 +41,18 @@ TEST(ReturningCalls, WithoutADeadlineOnlyTheClientsOwnPauseCounts) {
   EXPECT_EQ(last_of_refused_calls(Duration::millis(300), equal).refusals, 19U);
 }
 
+TEST(ReturningCalls, AClientWhoseOtherMembersAreDownPausesAfterEverySecondTry) {
+  ReturningCalls calls;
+  ReturningCalls::Try last;
+  Instant now{1'000'000};
+  for (int i = 0; i < 20; ++i) {
+    last = calls.on_arrival({.hash = 1}, now);
+    calls.on_refusal(last, now);
+    now = now + Duration::millis(i % 2 == 0 ? 26 : 1);
+  }
+  EXPECT_EQ(last.returns, 10U);
+}
+
 TEST(ReturningCalls, AStreamReturnsAtOnceButNotAfterALongTime) {
   const auto stream = [](Instant) { return ReturningCalls::Try{.hash = 1, .is_stream = true}; };
   EXPECT_EQ(last_of_refused_calls(Duration::millis(1), stream).returns, 19U);

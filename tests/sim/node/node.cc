@@ -1,7 +1,6 @@
 #include "tests/sim/node/node.h"
 
 #include "server/coordination/cluster_info.h"
-#include "server/transport/transport.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/lease_client.h"
 #include "tests/sim/node/cluster_time.h"
@@ -295,7 +294,8 @@ void SimNode::read_socket() {
 void SimNode::send_app(NodeId to, uint8_t type, Bytes payload) {
   SimNode* const peer = find_peer(to);
   if (peer == nullptr) return;
-  world_.network->send(index_, peer->index_, type >= server::Transport::kFirstUrgentApp, [this, peer, life = peer->life(), app = server::PeerApp{id(), type, std::move(payload)}]() mutable {
+  const bool urgent = server::is_urgent_app(type, payload.size());
+  world_.network->send(index_, peer->index_, urgent, [this, peer, life = peer->life(), app = server::PeerApp{id(), type, std::move(payload)}]() mutable {
     if (peer->accepts(life, *this, app.from)) peer->post(std::move(app));
   });
 }
