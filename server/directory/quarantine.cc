@@ -112,6 +112,11 @@ Status move_content(storage::FileSystem& fs, const std::string& data_dir, const 
   return Status::ok();
 }
 
+Status remove_content(storage::FileSystem& fs, const std::string& directory) {
+  for (const char* name : kMemberContent) RALLY_RETURN_IF_ERROR(fs.remove_all(directory + "/" + name));
+  return Status::ok();
+}
+
 Status write_reason(storage::FileSystem& fs, const std::string& data_dir, const std::string& reason) {
   // A note that a crash has left empty would mean that the state differs.
   const std::string draft = note_of(data_dir) + ".new";
@@ -162,7 +167,11 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
   if (!done.is_kept) {
     copies = copies_in(fs, data_dir, kCopyPrefix);
     if (!copies.is_ok()) return copies.status();
-    for (const std::string& older : copies->whole) RALLY_RETURN_IF_ERROR(fs.remove_all(older));
+    for (const std::string& older : copies->whole) {
+      // A copy that a crash had left with data and without its note would be taken for an unfinished one.
+      RALLY_RETURN_IF_ERROR(remove_content(fs, older));
+      RALLY_RETURN_IF_ERROR(fs.remove_all(older));
+    }
   }
   const std::string& aside = copies->next;
   for (const std::string& path : {data_dir + "/wal", data_dir + "/state", aside}) {
@@ -176,7 +185,7 @@ Result<std::optional<PutAside>> put_quarantined_aside(storage::FileSystem& fs, c
 
   if (!done.is_kept && disk.free_bytes < room_needed(done.bytes, disk)) {
     RALLY_RETURN_IF_ERROR(fs.remove_all(aside));
-    for (const char* name : kMemberContent) RALLY_RETURN_IF_ERROR(fs.remove_all(data_dir + "/" + name));
+    RALLY_RETURN_IF_ERROR(remove_content(fs, data_dir));
     return std::optional(done);
   }
   RALLY_RETURN_IF_ERROR(move_content(fs, data_dir, aside));

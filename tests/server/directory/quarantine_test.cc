@@ -50,7 +50,14 @@ class Quarantine : public testing::Test {
     Result<Space> space(const std::string& path) override {
       return disk ? Result<Space>(*disk) : PosixFileSystem::space(path);
     }
+    /// The removal of this copy ends after its note.
+    Status remove_all(const std::string& path) override {
+      if (path != crashes_in) return PosixFileSystem::remove_all(path);
+      std::filesystem::remove(path + "/DIVERGED");
+      return Status::internal("the power is lost");
+    }
     std::optional<Space> disk;
+    std::string crashes_in;
   } fs_;
 };
 
@@ -86,6 +93,16 @@ TEST_F(Quarantine, OnlyTheNewestCopyIsKept) {
     EXPECT_FALSE(std::filesystem::exists(dir_ / ("diverged-" + std::to_string(time - 1))));
   }
   EXPECT_EQ(read(dir_ / "diverged-of-mine/notes"), "not the member's");
+}
+
+TEST_F(Quarantine, ACrashInTheRemovalOfAnOlderCopyDoesNotStopTheNextStart) {
+  ASSERT_TRUE(leave_note("first").is_ok());
+  fs_.crashes_in = aside();
+  write("wal/1", "newer entries");
+  ASSERT_TRUE(leave_note("second").is_ok());
+  EXPECT_FALSE(put_quarantined_aside(fs_, dir_.string()).is_ok());
+  fs_.crashes_in.clear();
+  EXPECT_EQ(read(aside() + "/wal/1"), "newer entries");
 }
 
 TEST_F(Quarantine, NoCopyIsKeptThatTheClustersDataWouldNotFitBeside) {
