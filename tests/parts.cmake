@@ -55,7 +55,7 @@ endfunction()
 
 function(planted_bugs prefix tier)
   rally_check(${prefix}sim_planted_bugs ${tier} 5 TARGETS rallypoint_sim COMMAND ${raft_sim} --bugs all --seeds-max 1000 --jobs 2)
-  rally_check(${prefix}node_sim_planted_bugs ${tier} 15 TARGETS rallypoint_node_sim COMMAND ${node_sim} --bugs all --seeds-max 3000 --jobs 2)
+  rally_check(${prefix}node_sim_planted_bugs ${tier} 15 TARGETS rallypoint_node_sim COMMAND ${node_sim} --bugs all --seeds-max 10000 --jobs 2)
 endfunction()
 
 function(long_simulations prefix tier)
