@@ -8,8 +8,9 @@ namespace {
 
 constexpr size_t kIdempotencyKeyMax = 128;
 constexpr int kElectionsWithoutLeader = 3;
-/// Within so many ticks, the watch of a client without another member has returned (server/rpc/returning_calls.h).
-/// They end less than 5 s after the member's fault.
+/// By the second tick, the watch of a Go client without another member has returned (server/rpc/returning_calls.h).
+constexpr uint8_t kTicksOfWaitingRead = 2;
+/// These end less than 5 s after the member's fault.
 constexpr uint8_t kTicksOfWaitingWrite = 4;
 
 /// etcd accepts no client before its first election, so a watch that starts together with a new cluster does not expect
@@ -36,12 +37,15 @@ bool V3Handler::admit() {
 }
 
 void V3Handler::send_away(Failover client, Freshness freshness) {
-  if (awaits_ == Awaits::kLinearizableRead) return fail(unexecuted_error(client, freshness, /*is_repeated=*/false));
-  if (awaits_ != Awaits::kWrite) return;
+  if (awaits_ == Awaits::kOther) return;
   if (client == Failover::kOwn) return fail(not_current_error(freshness));
   if (rpc_.returning_calls()->depends_on_member(rpc_.now())) return;
-  if (ticks_not_current_ == 0) rpc_.submit(CancelCall{.call = rpc_.call(), .only_if_unproposed = true});
   if (ticks_not_current_ < kTicksOfWaitingWrite) ++ticks_not_current_;
+  if (awaits_ == Awaits::kLinearizableRead) {
+    if (ticks_not_current_ >= kTicksOfWaitingRead) fail(with_text_for_repetition(not_current_error(freshness)));
+    return;
+  }
+  if (ticks_not_current_ == 1) rpc_.submit(CancelCall{.call = rpc_.call(), .only_if_unproposed = true});
   // The Go client must not repeat a write that was proposed. If this member applies nothing, that can only time out. One without
   // a deadline does so early, because its program may hold up others, as with the key of a lock.
   if (ticks_not_current_ == kTicksOfWaitingWrite && rpc_.time_left().us == 0 && freshness != Freshness::kBehind) fail(kTimeout);

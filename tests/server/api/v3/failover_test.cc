@@ -85,7 +85,7 @@ TEST_F(FailoverTest, OurClientIsServedIfItHasTriedTheOtherMembers) {
   EXPECT_TRUE(backend.next<V3Write>());
 }
 
-TEST_F(FailoverTest, AWaitingReadIsEndedAtOnce) {
+TEST_F(FailoverTest, AWaitingReadIsEnded) {
   const int32_t read = client_->call(kRangePath, range(), go_);
   ASSERT_TRUE(backend.next<V3Read>());
   stall();
