@@ -141,6 +141,8 @@ class Gate::GuardedRpc final : public RpcHandler {
     // The transports destroy a finished handler only after its functions have returned.
     rpc.observe_result([this](int code) {
       is_finished_ = true;
+      if (code == static_cast<int>(Code::kUnavailable) && is_stranded_keep_alive())
+        rpc_.returning_calls()->on_ended_keep_alive(rpc_.now());
       if (audited_) std::exchange(audited_, nullptr)->record.result = code_name(static_cast<Code>(code));
     });
   }
@@ -188,7 +190,8 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (returned_at_ && !is_repeated() && v3::failover_of(rpc_, state) == v3::Failover::kEtcdGo) return;
     if (handler_) {
       handler_->on_not_current(state);
-    } else if (has_begun_ && !awaits_refusal_ && !waiting_.empty() && must_refuse(state, waiting_.front())) {
+    } else if (has_begun_ && !awaits_refusal_ && !waiting_.empty() &&
+               (must_refuse(state, waiting_.front()) || loses_lease_by_waiting(state))) {
       admission_.cancel();  // It waits for a read index.
       rpc_.finish(refusal(state));
     }
@@ -208,6 +211,14 @@ class Gate::GuardedRpc final : public RpcHandler {
  private:
   [[nodiscard]] bool is_watch() const {
     return method_.response == etcdserverpb::WatchResponse::descriptor();
+  }
+
+  [[nodiscard]] bool is_keep_alive() const {
+    return method_.request == etcdserverpb::LeaseKeepAliveRequest::descriptor();
+  }
+  [[nodiscard]] bool loses_lease_by_waiting(ServiceState state) const {
+    return is_keep_alive() && state.freshness != Freshness::kBehind &&
+           v3::failover_of(rpc_) != v3::Failover::kNone;
   }
 
   /// Returns false if too much waits.
@@ -233,14 +244,30 @@ class Gate::GuardedRpc final : public RpcHandler {
   void begin(std::string_view message) {
     has_begun_ = true;
     const ServiceState state = gate_.backend_.service_state();
+    if (is_stranded_keep_alive() && rpc_.returning_calls()->must_delay_keep_alive())
+      return decide_after(ReturningCalls::kReopenTime, state);
     if (!must_refuse(state, message)) return admit();
     if (has_no_other_member(state, message)) {
       returned_at_ = rpc_.now();
       return admit();
     }
+    Duration pause = pause_before_refusal(try_, rpc_.time_left());
+    if (const ReturningCalls* calls = rpc_.returning_calls())
+      pause = std::max(pause, calls->time_to_reopening(rpc_.time_left(), rpc_.now()));
+    decide_after(pause, state);
+  }
+
+  void decide_after(Duration pause, ServiceState state) {
     awaits_refusal_ = true;
     refused_in_ = state;
-    rpc_.wake_after(pause_before_refusal(try_, rpc_.time_left()));
+    rpc_.wake_after(pause);
+  }
+
+  /// True for the Go client's stream of renewals at a member that can neither answer nor relay them.
+  [[nodiscard]] bool is_stranded_keep_alive() const {
+    const ServiceState state = gate_.backend_.service_state();
+    return is_keep_alive() && state.sends_away && state.freshness == Freshness::kNoContact &&
+           v3::failover_of(rpc_) == v3::Failover::kEtcdGo && rpc_.returning_calls() != nullptr;
   }
 
   /// Our client says so itself. For the Go client, this counts the tries of the call.

@@ -7,6 +7,11 @@
 // A call is recognized by its method, its first message and its deadline. Equal calls may also be a loop of
 // the program, so they count only if they return after the pause that the client makes between two tries.
 //
+// The client takes its endpoints in turn, and opens a stream of renewals again 0.5 s after an error. Since
+// refused calls skip this member, a program that makes its calls in pairs would send that stream here each
+// time, and lose its lease. So refusals wait until the stream is open again, and the turn stays with the next
+// member. One pair in that time never gets here, so every third stream is delayed to change the rhythm.
+//
 // Owned by the connection; the net loop's thread only. Pure.
 #pragma once
 
@@ -24,6 +29,8 @@ class ReturningCalls {
  public:
   /// A client with three endpoints returns by chance with a probability of a third each time.
   static constexpr uint32_t kReturnsMin = 8;
+
+  static constexpr Duration kReopenTime = Duration::millis(550);
 
   struct Try {
     uint64_t hash = 0;
@@ -65,6 +72,14 @@ class ReturningCalls {
   void on_returned_stream(Instant now) { depends_until_ = now + kMemory; }
   [[nodiscard]] bool depends_on_member(Instant now) const { return now < depends_until_; }
 
+  [[nodiscard]] bool must_delay_keep_alive() { return keep_alives_++ % 3 == 0; }
+  void on_ended_keep_alive(Instant now) { reopened_at_ = now + kReopenTime; }
+  /// A call keeps half of its `time_left` for another member. Zero means that it has no deadline.
+  [[nodiscard]] Duration time_to_reopening(Duration time_left, Instant now) const {
+    const Duration wait = std::max(Duration(), reopened_at_ - now);
+    return time_left.us == 0 ? wait : std::min(wait, Duration{time_left.us / 2});
+  }
+
  private:
   static constexpr Duration kMemory = Duration::seconds(1);
   /// The Go client pauses for 25 ms whenever it has made as many tries as a quorum has members. If no member
@@ -88,6 +103,8 @@ class ReturningCalls {
 
   std::vector<Refused> refused_;  ///< The oldest is first.
   Instant depends_until_;
+  uint32_t keep_alives_ = 0;
+  Instant reopened_at_;
 };
 
 }  // namespace rallypoint::server

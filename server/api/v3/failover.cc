@@ -23,11 +23,14 @@ bool is_serializable_read(const RpcMethod& method, std::string_view message) {
 
 }  // namespace
 
-Failover failover_of(const Rpc& rpc, ServiceState state) {
-  const bool hears_no_leader = !state.has_leader && state.freshness != Freshness::kNoData;
-  if (hears_no_leader && rpc.metadata("hasleader") == "true") return Failover::kNone;
+Failover failover_of(const Rpc& rpc) {
   if (!rpc.metadata(kMovableMetadata).empty()) return Failover::kOwn;
   return rpc.metadata("client-api-version").empty() ? Failover::kNone : Failover::kEtcdGo;
+}
+
+Failover failover_of(const Rpc& rpc, ServiceState state) {
+  const bool hears_no_leader = !state.has_leader && state.freshness != Freshness::kNoData;
+  return hears_no_leader && rpc.metadata("hasleader") == "true" ? Failover::kNone : failover_of(rpc);
 }
 
 bool needs_current_member(const RpcMethod& method, std::string_view message, Freshness freshness) {

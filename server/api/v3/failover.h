@@ -20,6 +20,7 @@ enum class Failover : uint8_t {
   kOwn,
 };
 
+Failover failover_of(const Rpc& rpc);
 /// A call that requires a leader gets kNone while there is none, because it must hear "no leader".
 Failover failover_of(const Rpc& rpc, ServiceState state);
 

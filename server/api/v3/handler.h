@@ -25,7 +25,7 @@ class V3Handler : public RpcHandler {
  public:
   V3Handler(Rpc& rpc, const V3Settings& settings) : rpc_(rpc), settings_(settings) {}
   void on_cancel() override { cancel_call(); }
-  void on_not_current(ServiceState state) final {
+  void on_not_current(ServiceState state) override {
     if (const Failover client = failover_of(rpc_, state); client != Failover::kNone) send_away(client, state.freshness);
   }
 

@@ -88,6 +88,10 @@ class KeepAliveHandler final : public StreamHandler {
     half_closed_ = true;
     if (waiting_.empty()) finish(Status::ok());
   }
+  /// The Go client always requires a leader here. It hears that there is none when it opens the stream again.
+  void on_not_current(ServiceState state) override {
+    if (const Failover client = failover_of(rpc_); client != Failover::kNone) send_away(client, state.freshness);
+  }
   void on_reply(Reply&& reply) override {
     const auto* message = std::get_if<Bytes>(&reply.body);
     if (message == nullptr) {

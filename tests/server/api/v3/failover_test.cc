@@ -31,6 +31,13 @@ class FailoverTest : public Http2Test {
     client_->write(stream, watch().SerializeAsString());
     return stream;
   }
+  int32_t renew(const std::vector<h2::Field>& headers) {
+    const int32_t stream = client_->open(kKeepAlivePath, headers);
+    etcdserverpb::LeaseKeepAliveRequest renewal;
+    renewal.set_id(7);
+    client_->write(stream, renewal.SerializeAsString());
+    return stream;
+  }
 
   const std::vector<h2::Field> go_{{"client-api-version", "3.7"}};
   const std::vector<h2::Field> own_{{"rallypoint-movable", "1"}};
@@ -123,12 +130,24 @@ TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
             "etcdserver: no leader");
 }
 
+TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeaderAndRefusalsWaitUntilTheyHaveMoved) {
+  const std::vector<h2::Field> headers{go_.front(), {"hasleader", "true"}};
+  const int32_t stream = renew(headers);
+  ASSERT_TRUE(backend.next<V3KeepAlive>());
+  backend.service = ServiceState{Freshness::kNoContact, /*sends_away=*/true, /*has_leader=*/false};
+  EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
+
+  backend.view.leader_id = 0;
+  const auto reopened_at = std::chrono::steady_clock::now();
+  EXPECT_EQ(error_of(renew(headers)), "etcdserver: no leader");
+  EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText);
+  // The stream and the write have each waited for the client's pause.
+  EXPECT_GE(std::chrono::steady_clock::now() - reopened_at, std::chrono::seconds(1));
+}
+
 TEST_F(FailoverTest, AnUnansweredRenewalEndsItsStreamAfterItHasReachedTheNode) {
   stall();
-  const int32_t stream = client_->open(kKeepAlivePath, go_);
-  etcdserverpb::LeaseKeepAliveRequest renewal;
-  renewal.set_id(7);
-  client_->write(stream, renewal.SerializeAsString());
+  const int32_t stream = renew(go_);
   const auto asked = backend.next<V3KeepAlive>();
   EXPECT_TRUE(asked && asked->may_be_relayed);
   EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
