@@ -5,6 +5,8 @@
 #include "server/coordination/cluster_info.h"
 #include "server/directory/bootstrap.h"
 #include "server/directory/quarantine.h"
+#include "storage/fs/disk_budget.h"
+#include "storage/fs/disk_failure.h"
 
 namespace rallypoint::server {
 namespace {
@@ -99,9 +101,13 @@ Result<std::optional<Hold>> read_hold(storage::FileSystem& fs, const std::string
   Hold hold{std::move(**way), {}};
   hold.way.set_cluster_id(identity.cluster_id);
   hold.data = unread_data(identity, hold.way);
-  if (reads_log)
-    if (auto described = describe_stopped_member(fs, dir, identity); described.is_ok())
-      hold.data = std::move(*described);
+  if (reads_log) {
+    auto described = describe_stopped_member(fs, dir, identity);
+    // The log is read only once, so an error that may pass would hold the member for good.
+    Status status = described.status();
+    if (storage::is_disk_failure(status) || storage::is_lack_of_room(status)) return status;
+    if (described.is_ok()) hold.data = std::move(*described);
+  }
   // A log does not have the names under which members have registered.
   for (pb::ClusterInfo::Member& member : *hold.data.mutable_info()->mutable_members())
     if (const auto* named = find_listed(hold.way.info(), member.id());

@@ -5,6 +5,7 @@
 
 #include "raft/base/damaged_data.h"
 #include "storage/fs/disk_budget.h"
+#include "storage/fs/disk_failure.h"
 
 namespace rallypoint::storage {
 
@@ -36,7 +37,7 @@ Status from_rocks(const rocksdb::Status& status, const std::string& directory) {
     case RocksError::kDamage:
       return Status::data_loss(message + "; " + kDamagedDataAdvice);
     case RocksError::kDevice:
-      return Status::data_loss(message + "; the disk fails, look into the kernel log and replace it");
+      return disk_failure(message);
     case RocksError::kNone:
     case RocksError::kOther:
       break;

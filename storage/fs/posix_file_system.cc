@@ -17,6 +17,7 @@
 
 #include "raft/base/file_modes.h"
 #include "storage/fs/disk_budget.h"
+#include "storage/fs/disk_failure.h"
 
 namespace rallypoint::storage {
 namespace {
@@ -28,7 +29,7 @@ Status error_status(int error, const char* call, const std::string& path) {
     case EDQUOT:
       return lack_of_room(what + "; free space on this disk");
     case EIO:
-      return Status::data_loss(what + "; the disk fails, look into the kernel log and replace it");
+      return disk_failure(what);
     case ENOENT:
       return Status::not_found(what);
     case EEXIST:
