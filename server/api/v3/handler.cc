@@ -1,5 +1,7 @@
 #include "server/api/v3/handler.h"
 
+#include <utility>
+
 #include "raft/base/known_texts.h"
 #include "server/api/key_session.h"
 
@@ -8,10 +10,6 @@ namespace {
 
 constexpr size_t kIdempotencyKeyMax = 128;
 constexpr int kElectionsWithoutLeader = 3;
-/// By the second tick, the watch of a Go client without another member has returned (server/rpc/returning_calls.h).
-constexpr uint8_t kTicksOfWaitingRead = 2;
-/// These end less than 5 s after the member's fault.
-constexpr uint8_t kTicksOfWaitingWrite = 4;
 
 /// etcd accepts no client before its first election, so a watch that starts together with a new cluster does not expect
 /// "no leader". Such a stream is admitted, and on_wake() ends it if the election fails. Revision 1 is the empty store.
@@ -40,15 +38,11 @@ void V3Handler::send_away(Failover client, Freshness freshness) {
   if (awaits_ == Awaits::kOther) return;
   if (client == Failover::kOwn) return fail(not_current_error(freshness));
   if (rpc_.returning_calls()->depends_on_member(rpc_.now())) return;
-  if (ticks_not_current_ < kTicksOfWaitingWrite) ++ticks_not_current_;
-  if (awaits_ == Awaits::kLinearizableRead) {
-    if (ticks_not_current_ >= kTicksOfWaitingRead) fail(with_text_for_repetition(not_current_error(freshness)));
-    return;
-  }
-  if (ticks_not_current_ == 1) rpc_.submit(CancelCall{.call = rpc_.call(), .only_if_unproposed = true});
-  // The Go client must not repeat a write that was proposed. If this member applies nothing, that can only time out. One without
-  // a deadline does so early, because its program may hold up others, as with the key of a lock.
-  if (ticks_not_current_ == kTicksOfWaitingWrite && rpc_.time_left().us == 0 && freshness != Freshness::kBehind) fail(kTimeout);
+  const bool is_first_tick = !std::exchange(has_seen_not_current_, true);
+  // A proposed write keeps its whole time: the client must not repeat it, and the fault may be a short outage of all members.
+  if (awaits_ == Awaits::kWrite && is_first_tick) rpc_.submit(CancelCall{.call = rpc_.call(), .only_if_unproposed = true});
+  // By the second tick, the watch of a Go client without another member has returned (server/rpc/returning_calls.h).
+  if (awaits_ == Awaits::kLinearizableRead && !is_first_tick) fail(with_text_for_repetition(not_current_error(freshness)));
 }
 
 bool V3Handler::parse(std::string_view bytes, google::protobuf::Message& message) {

@@ -73,7 +73,7 @@ class V3Handler : public RpcHandler {
  private:
   bool call_stands_ = false;  // submitted, and not known to be over
   enum class Awaits : uint8_t { kOther, kLinearizableRead, kWrite } awaits_ = Awaits::kOther;
-  uint8_t ticks_not_current_ = 0;
+  bool has_seen_not_current_ = false;
 };
 
 /// One request, one answer that the node has encoded.

@@ -69,11 +69,23 @@ TEST_F(FailoverTest, OtherClientsAndCallsAboutTheMemberGoOn) {
   EXPECT_TRUE(backend.next<V3Snapshot>());
 }
 
-TEST_F(FailoverTest, AProposedWriteNeverGetsTheTextAfterWhichItIsRepeated) {
+TEST_F(FailoverTest, AProposedWriteWaitsForItsAnswer) {
   const int32_t write = client_->call(kPutPath, put(), go_);
   ASSERT_TRUE(backend.next<V3Write>());
   stall();
-  EXPECT_EQ(error_of(write), "etcdserver: request timed out");
+  const auto withdrawal = backend.next<CancelCall>();
+  ASSERT_TRUE(withdrawal && withdrawal->only_if_unproposed);
+  // Each of these reads ends at its second tick, and the write is still open after all of them.
+  for (int i = 0; i < 5; ++i) {
+    backend.service = ServiceState();
+    const int32_t read = client_->call(kRangePath, range(), go_);
+    ASSERT_TRUE(backend.next<V3Read>());
+    stall();
+    ASSERT_EQ(error_of(read), kRepeatText);
+    ASSERT_TRUE(backend.next<CancelCall>());
+  }
+  answer(withdrawal->call, etcdserverpb::PutResponse());
+  EXPECT_EQ(client_->wait(write).status(), static_cast<int>(Code::kOk));
 }
 
 TEST_F(FailoverTest, AWriteThatTheNodeWithdrawsIsRepeated) {
