@@ -99,7 +99,7 @@ class LostHosts:
 
     def _let_workers_end(self) -> None:
         membership = self._membership
-        membership.round_of_dead_cluster, membership.is_cluster_dead = membership.round, True
+        membership.round_of_dead_cluster, membership.cluster_dead_until = membership.round, math.inf
         do_others_suffice = membership.round.nodes > self._min_nodes
         deadline = time.monotonic() + (membership.outages.grace_seconds if do_others_suffice else math.inf)
         membership.fence.end_freeze()
@@ -108,4 +108,4 @@ class LostHosts:
         log.warning(text, membership.run, ", ".join(map(str, self._hosts)))
         while self._tick() and time.monotonic() < deadline and self._do_most_refuse():
             pass
-        membership.is_cluster_dead = False  # From here on, the hold asks the members.
+        membership.cluster_dead_until = time.monotonic()  # From here on, the hold asks the members.
