@@ -9,7 +9,6 @@ import contextlib
 import dataclasses
 import functools
 import logging
-import math
 import secrets
 import threading
 import time
@@ -88,9 +87,10 @@ class Membership:
         self.newcomers = 0  # nodes for which the workers should restart
         self.has_seat = False
         self.is_closed = False
-        self.cluster_dead_until = -math.inf  # Only embedded members can be known to be dead. It is inf meanwhile.
+        self.is_cluster_dead = False  # Only embedded members can be known to be dead.
         self.round_of_dead_cluster: Round | None = None
-        self.is_cluster_new: Callable[[], bool] = lambda: False  # Embedded members are empty, and have begun no round.
+        # It is told whether the workers were frozen. True means that empty embedded members have run no round since.
+        self.is_cluster_new: Callable[[bool], bool] = lambda _: False
         self.hold_expires_at: float | None = None  # set while workers outlive their round; see round_hold.py
         self.job_separator = "--rdzv_id"  # what keeps two jobs apart
         self.was_refused = False
@@ -112,10 +112,6 @@ class Membership:
         self._changed = threading.Condition()
         self._listener = threading.Thread(target=self._listen, name="rallypoint-news", daemon=True)
         self._listener.start()
-
-    @property
-    def is_cluster_dead(self) -> bool:
-        return self.cluster_dead_until == math.inf
 
     # ---- news ----
 

@@ -76,12 +76,8 @@ class RoundHold:
         membership, lease = self._membership, self._lease_seconds
         pause, expires_at = _DELAY_SECONDS, time.monotonic() + _FIRST_ANSWER_SECONDS
         while not self._is_closed.wait(pause) and any(worker.is_alive() for worker in self._workers):
-            asked_at = time.monotonic()
-            if self._round is membership.round_of_dead_cluster:
-                # Dead members count as a renewal, also if they have returned while the last call waited.
-                expires_at = max(expires_at, min(asked_at, membership.cluster_dead_until) + lease - _MARGIN_SECONDS)
-            membership.hold_expires_at = expires_at
-            if asked_at >= expires_at:
+            asked_at, membership.hold_expires_at = time.monotonic(), expires_at
+            if asked_at >= expires_at and not membership.is_cluster_dead:
                 self._become(Hold.EXPIRED)
             try:
                 self._renew(lease, expires_at - asked_at if asked_at < expires_at else lease / 2)
@@ -108,9 +104,8 @@ class RoundHold:
         try:
             answer = membership.call("Rendezvous/Hold", request, max(timeout, 0.01))
         except (FailedPrecondition, NotFound):
-            # During a freeze, the job may have finished, and these members may be those of a later launch.
             is_frozen |= self.state != Hold.CONFIRMED or membership.fence.frozen_since is not None
-            if not is_frozen and membership.is_cluster_new():
+            if membership.is_cluster_new(is_frozen):
                 return
             raise
         self._has_job_ended = answer["run"]["state"] == "CLOSED"

@@ -24,6 +24,7 @@ _AFTER_STALL_SECONDS = 10.0
 _RESTART_SECONDS = 3.0  # A living agent has started its member again by then.
 _HOLD_LEFT_SECONDS = 3.9  # If less of a hold is left, its renewal is late.
 _CALL_SECONDS = 3.0
+_RETURN_SECONDS = 6.0  # A member that answers so soon after the members were seen dead is their successor.
 
 
 class LostHosts:
@@ -31,9 +32,11 @@ class LostHosts:
 
     def __init__(self, membership: Membership, hosts: list[Host], keeper: Keeper, min_nodes: int) -> None:
         self._membership, self._hosts, self._keeper, self._min_nodes = membership, hosts, keeper, min_nodes
-        membership.is_cluster_new = self._is_member_new
         self._is_closed = threading.Event()
         self._unsure_until = 0.0
+        self._seen_dead_at = -math.inf
+        self._deciding = threading.Lock()  # is held while _are_members_dead() runs
+        membership.is_cluster_new = self._is_cluster_new
         threading.Thread(target=self._run, name="rallypoint-hosts", daemon=True).start()
 
     def close(self) -> None:
@@ -62,6 +65,14 @@ class LostHosts:
         except RallypointError as error:
             return isinstance(error, NotFound)
         return not int(answer["run"]["last_round"])
+
+    def _is_cluster_new(self, were_workers_frozen: bool) -> bool:
+        # The job may have finished during a freeze, unless the members were dead in that time.
+        if were_workers_frozen:
+            with self._deciding:
+                if time.monotonic() > self._seen_dead_at + _RETURN_SECONDS:
+                    return False
+        return self._is_member_new()
 
     def _is_no_round_running(self) -> bool:
         return self._do_most_refuse() or self._is_member_new()
@@ -92,14 +103,16 @@ class LostHosts:
 
     def _are_members_dead(self) -> bool:
         deadline = time.monotonic() + _RESTART_SECONDS
-        while self._is_no_round_running() and self._tick() and time.monotonic() >= self._unsure_until:
-            if time.monotonic() >= deadline:
-                return self._is_frozen() or self._has_hold()
+        with self._deciding:
+            while self._is_no_round_running() and self._tick() and time.monotonic() >= self._unsure_until:
+                if time.monotonic() >= deadline:
+                    self._seen_dead_at = time.monotonic()
+                    return self._is_frozen() or self._has_hold()
         return False
 
     def _let_workers_end(self) -> None:
         membership = self._membership
-        membership.round_of_dead_cluster, membership.cluster_dead_until = membership.round, math.inf
+        membership.round_of_dead_cluster, membership.is_cluster_dead = membership.round, True
         do_others_suffice = membership.round.nodes > self._min_nodes
         deadline = time.monotonic() + (membership.outages.grace_seconds if do_others_suffice else math.inf)
         membership.fence.end_freeze()
@@ -107,5 +120,5 @@ class LostHosts:
         text = "run %s: the embedded members have died, so the workers may save and end; this agent then waits for %s"
         log.warning(text, membership.run, ", ".join(map(str, self._hosts)))
         while self._tick() and time.monotonic() < deadline and self._do_most_refuse():
-            pass
-        membership.cluster_dead_until = time.monotonic()  # From here on, the hold asks the members.
+            self._seen_dead_at = time.monotonic()
+        membership.is_cluster_dead = False  # From here on, the hold asks the members.
