@@ -141,8 +141,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     // The transports destroy a finished handler only after its functions have returned.
     rpc.observe_result([this](int code) {
       is_finished_ = true;
-      if (code == static_cast<int>(Code::kUnavailable) && is_stranded_keep_alive())
-        rpc_.returning_calls()->on_ended_keep_alive(rpc_.now());
+      if (code == static_cast<int>(Code::kUnavailable)) expect_return();
       if (audited_) std::exchange(audited_, nullptr)->record.result = code_name(static_cast<Code>(code));
     });
   }
@@ -181,9 +180,8 @@ class Gate::GuardedRpc final : public RpcHandler {
     rpc_.finish(refusal(state));
   }
   void on_not_current(ServiceState state) override {
-    ReturningCalls& calls = *rpc_.returning_calls();
-    if (returned_at_ && rpc_.now() - *returned_at_ < stay_of_returned_call(state.freshness)) {
-      if (is_watch()) calls.on_returned_stream(rpc_.now());
+    if (returned_at_ && rpc_.now() - *returned_at_ < stay(state.freshness)) {
+      if (is_watch()) rpc_.returning_calls()->on_returned_stream(rpc_.now());
       return;
     }
     // A write that has returned would fail if it were sent away again.
@@ -195,7 +193,6 @@ class Gate::GuardedRpc final : public RpcHandler {
       admission_.cancel();  // It waits for a read index.
       rpc_.finish(refusal(state));
     }
-    if (returned_at_ && is_finished_) calls.on_refusal(try_, rpc_.now());
   }
   void on_cancel() override {
     if (handler_) return handler_->on_cancel();
@@ -228,8 +225,8 @@ class Gate::GuardedRpc final : public RpcHandler {
   }
 
   [[nodiscard]] bool must_refuse(ServiceState state, std::string_view message) const {
-    return state.sends_away && v3::failover_of(rpc_, state) != v3::Failover::kNone &&
-           v3::needs_current_member(method_, message, state.freshness);
+    return state.sends_away &&
+           v3::is_refused(v3::failover_of(rpc_, state), method_, message, state.freshness);
   }
 
   /// True if the call only reads, so that the Go client loses nothing when it is ended at any time.
@@ -263,6 +260,19 @@ class Gate::GuardedRpc final : public RpcHandler {
     rpc_.wake_after(pause);
   }
 
+  /// The Go client may try again. A call that was served as a last resort need not prove that anew.
+  void expect_return() {
+    ReturningCalls* calls = rpc_.returning_calls();
+    if (is_stranded_keep_alive()) calls->on_ended_keep_alive(rpc_.now());
+    if (returned_at_ && calls != nullptr) calls->on_refusal(try_, rpc_.now());
+  }
+
+  /// Unlike a watch, a read has only 100 tries, so it stays longer after each return.
+  [[nodiscard]] Duration stay(Freshness freshness) const {
+    const int64_t further_returns = is_watch() ? 0 : int64_t{try_.returns} - ReturningCalls::kReturnsMin;
+    return {stay_of_returned_call(freshness).us * (1 + std::max<int64_t>(further_returns, 0))};
+  }
+
   /// True for the Go client's stream of renewals at a member that can neither answer nor relay them.
   [[nodiscard]] bool is_stranded_keep_alive() const {
     const ServiceState state = gate_.backend_.service_state();
@@ -281,7 +291,7 @@ class Gate::GuardedRpc final : public RpcHandler {
     const std::hash<std::string_view> hash;
     try_ = {.hash = hash(method_.path) ^ hash(message), .is_stream = is_watch()};
     if (const Duration left = rpc_.time_left(); left.us != 0) try_.deadline = now + left;
-    try_ = calls->on_arrival(try_, now);
+    try_ = calls->on_arrival(try_, std::ssize(gate_.backend_.cluster_view().members), now);
     if (!can_serve || (try_.returns < ReturningCalls::kReturnsMin && !calls->depends_on_member(now)))
       return false;
     if (is_watch()) calls->on_returned_stream(now);

@@ -41,8 +41,8 @@ class ReturningCalls {
     uint32_t quick_returns = 0;  ///< How many of the last ones came without a pause.
   };
 
-  /// Returns `call` with its counts.
-  [[nodiscard]] Try on_arrival(Try call, Instant now) {
+  /// Returns `call` with its counts. `members` is the size of the cluster.
+  [[nodiscard]] Try on_arrival(Try call, int64_t members, Instant now) {
     const auto earlier = std::find_if(refused_.rbegin(), refused_.rend(), [&](const Refused& other) {
       return now - other.at <= kMemory && is_same(other.call, call);
     });
@@ -51,7 +51,8 @@ class ReturningCalls {
     const Try& last = earlier->call;
     call.deadline = last.deadline;
     call.refusals = last.refusals + 1;
-    if (call.is_stream || (kRetryGapMin <= gap && gap <= kRetryGapMax)) {
+    const Duration gap_max{kRetryGapPerMember.us * std::max<int64_t>(members, 3)};
+    if (call.is_stream || (kRetryGapMin <= gap && gap <= gap_max)) {
       call.returns = last.returns + 1;
     } else if (gap < kRetryGapMin && last.quick_returns < kQuickReturnsMax) {
       call.returns = last.returns;
@@ -83,8 +84,8 @@ class ReturningCalls {
  private:
   static constexpr Duration kMemory = Duration::seconds(1);
   /// The Go client pauses for 25 ms whenever it has made as many tries as a quorum has members. If no member
-  /// is current, the others refuse the call in between.
-  static constexpr Duration kRetryGapMin = Duration::millis(15), kRetryGapMax = Duration::millis(150);
+  /// is current, each of the others refuses the call in between.
+  static constexpr Duration kRetryGapMin = Duration::millis(15), kRetryGapPerMember = Duration::millis(50);
   static constexpr uint32_t kQuickReturnsMax = 3;
   /// The deadline travels as the time that is left, so it varies with the delay of each try.
   static constexpr Duration kDeadlineError = Duration::millis(100);

@@ -33,13 +33,16 @@ Failover failover_of(const Rpc& rpc, ServiceState state) {
   return hears_no_leader && rpc.metadata("hasleader") == "true" ? Failover::kNone : failover_of(rpc);
 }
 
-bool needs_current_member(const RpcMethod& method, std::string_view message, Freshness freshness) {
+bool is_refused(Failover client, const RpcMethod& method, std::string_view message, Freshness freshness) {
   namespace etcd = etcdserverpb;
+  if (client == Failover::kNone) return false;
   // The node loop decides on these, because it knows the agents (server/requests/rally_requests.h).
   if (method.path.starts_with("/rallypoint.")) return false;
   if (takes_one_of<etcd::StatusRequest, etcd::MemberListRequest, etcd::SnapshotRequest>(method)) return false;
   // A member of etcd accepts no connection before it has its data.
   if (freshness == Freshness::kNoData) return true;
+  // The Go client would not repeat a refused RangeStream or Observe.
+  if (client == Failover::kEtcdGo && method.server_streams) return takes_one_of<etcd::WatchRequest>(method);
   const bool is_about_member =
       method.path.starts_with("/etcdserverpb.Cluster/") ||
       takes_one_of<etcd::DefragmentRequest, etcd::HashRequest, etcd::HashKVRequest, etcd::MoveLeaderRequest>(

@@ -24,8 +24,8 @@ Failover failover_of(const Rpc& rpc);
 /// A call that requires a leader gets kNone while there is none, because it must hear "no leader".
 Failover failover_of(const Rpc& rpc, ServiceState state);
 
-/// False if the member serves this new call although it is not current.
-bool needs_current_member(const RpcMethod& method, std::string_view message, Freshness freshness);
+/// False if the member serves this new call, or lets it wait, although it is not current.
+bool is_refused(Failover client, const RpcMethod& method, std::string_view message, Freshness freshness);
 
 /// Gives the error the only text after which the Go client repeats a write. The call was never proposed.
 Status with_text_for_repetition(const Status& error);

@@ -9,12 +9,13 @@ namespace {
 
 /// The counts of the last of 20 calls, each of which arrives `gap` after the refusal of the one before.
 ReturningCalls::Try last_of_refused_calls(Duration gap,
-                                          const std::function<ReturningCalls::Try(Instant)>& make) {
+                                          const std::function<ReturningCalls::Try(Instant)>& make,
+                                          int64_t members = 3) {
   ReturningCalls calls;
   ReturningCalls::Try last;
   Instant now{1'000'000};
   for (int i = 0; i < 20; ++i) {
-    last = calls.on_arrival(make(now), now);
+    last = calls.on_arrival(make(now), members, now);
     now = now + Duration::millis(25);
     calls.on_refusal(last, now);
     now = now + gap;
@@ -41,12 +42,18 @@ TEST(ReturningCalls, WithoutADeadlineOnlyTheClientsOwnPauseCounts) {
   EXPECT_EQ(last_of_refused_calls(Duration::millis(300), equal).refusals, 19U);
 }
 
+TEST(ReturningCalls, ACallReturnsLaterIfMoreMembersRefuseIt) {
+  const auto equal = [](Instant) { return ReturningCalls::Try{.hash = 1}; };
+  EXPECT_EQ(last_of_refused_calls(Duration::millis(160), equal, /*members=*/5).returns, 19U);
+  EXPECT_EQ(last_of_refused_calls(Duration::millis(160), equal, /*members=*/3).returns, 0U);
+}
+
 TEST(ReturningCalls, AClientWhoseOtherMembersAreDownPausesAfterEverySecondTry) {
   ReturningCalls calls;
   ReturningCalls::Try last;
   Instant now{1'000'000};
   for (int i = 0; i < 20; ++i) {
-    last = calls.on_arrival({.hash = 1}, now);
+    last = calls.on_arrival({.hash = 1}, /*members=*/3, now);
     calls.on_refusal(last, now);
     now = now + Duration::millis(i % 2 == 0 ? 26 : 1);
   }

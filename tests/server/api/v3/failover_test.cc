@@ -3,6 +3,9 @@
 
 #include <gmock/gmock.h>
 
+#include <thread>
+
+#include "server/protocol/errors.h"
 #include "storage/etcd_api/lock.pb.h"
 #include "tests/support/http2_fixture.h"
 
@@ -69,6 +72,13 @@ TEST_F(FailoverTest, OtherClientsAndCallsAboutTheMemberGoOn) {
   EXPECT_TRUE(backend.next<V3Snapshot>());
 }
 
+TEST_F(FailoverTest, AStreamThatTheGoClientDoesNotRepeatWaits) {
+  stall();
+  client_->call(kRangeStreamPath, range(), go_);
+  EXPECT_TRUE(backend.next<V3Read>());
+  EXPECT_THAT(error_of(client_->call(kRangeStreamPath, range(), own_)), testing::HasSubstr("not current"));
+}
+
 TEST_F(FailoverTest, AProposedWriteWaitsForItsAnswer) {
   const int32_t write = client_->call(kPutPath, put(), go_);
   ASSERT_TRUE(backend.next<V3Write>());
@@ -133,6 +143,22 @@ TEST_F(FailoverTest, AWatchThatKeepsReturningIsServedAndSoIsItsConnection) {
   EXPECT_TRUE(backend.next<V3WatchMessage>());
   client_->call(kPutPath, put(), {go_.front(), {"grpc-timeout", "60S"}});
   EXPECT_TRUE(backend.next<V3Write>());
+}
+
+TEST_F(FailoverTest, AReadThatHasReturnedAndTimedOutIsNotRefusedAgain) {
+  stall();
+  const auto times_out = [this] {
+    std::this_thread::sleep_for(std::chrono::milliseconds(25));  // The Go client pauses so long.
+    const int32_t read = client_->call(kRangePath, range(), go_);
+    EXPECT_TRUE(client_->alive());
+    const auto request = backend.idle() ? std::nullopt : backend.next<V3Read>();
+    if (request) answer(request->call, v3::kTimeout);
+    return error_of(read) == v3::kTimeout.text;
+  };
+  // A busy machine can stretch a pause, after which the count of returns begins anew.
+  int in_a_row = 0;
+  for (int i = 0; i < 100 && in_a_row < 2; ++i) in_a_row = times_out() ? in_a_row + 1 : 0;
+  EXPECT_EQ(in_a_row, 2);
 }
 
 TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
