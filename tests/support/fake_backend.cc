@@ -47,6 +47,11 @@ ClusterView FakeBackend::cluster_view() const {
   return now;
 }
 
+void FakeBackend::lose_leader() {
+  std::lock_guard lock(mutex_);
+  view.leader_id = 0;
+}
+
 void FakeBackend::stand_still() {
   std::lock_guard lock(mutex_);
   view.active_at.us = 1;

@@ -27,6 +27,8 @@ class FakeBackend final : public Backend {
   bool is_catching_up() const override { return joining; }
   ServiceState service_state() const override { return service; }
   void stand_still();
+  /// Unlike a write to `view`, it is safe while the server runs.
+  void lose_leader();
 
   /// The next request, if it comes in time.
   std::optional<Request> next();

@@ -162,7 +162,7 @@ TEST_F(FailoverTest, AReadThatHasReturnedAndTimedOutIsNotRefusedAgain) {
 }
 
 TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
-  backend.view.leader_id = 0;
+  backend.lose_leader();
   backend.service = ServiceState{Freshness::kNoContact, /*sends_away=*/true, /*has_leader=*/false};
   EXPECT_EQ(error_of(client_->call(kPutPath, put(), {go_.front(), {"hasleader", "true"}})),
             "etcdserver: no leader");
@@ -175,7 +175,7 @@ TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeaderAndRefusalsWaitUntilTheyH
   backend.service = ServiceState{Freshness::kNoContact, /*sends_away=*/true, /*has_leader=*/false};
   EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
 
-  backend.view.leader_id = 0;
+  backend.lose_leader();
   const auto reopened_at = std::chrono::steady_clock::now();
   EXPECT_EQ(error_of(renew(headers)), "etcdserver: no leader");
   EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText);
