@@ -282,7 +282,9 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   /// Our client says so itself. For the Go client, this counts the tries of the call.
   bool has_no_other_member(ServiceState state, std::string_view message) {
-    const bool can_serve = state.freshness != Freshness::kNoData;
+    // A watch can return for ever, and "no leader" would end it while its client connects to another member.
+    const bool can_serve =
+        is_watch() ? !v3::is_like_stopped_etcd(state) : state.freshness != Freshness::kNoData;
     if (v3::failover_of(rpc_, state) == v3::Failover::kOwn)
       return can_serve && rpc_.metadata(kMovableMetadata) == kMovableReturned;
     ReturningCalls* calls = rpc_.returning_calls();

@@ -28,8 +28,13 @@ Failover failover_of(const Rpc& rpc) {
   return rpc.metadata("client-api-version").empty() ? Failover::kNone : Failover::kEtcdGo;
 }
 
+bool is_like_stopped_etcd(ServiceState state) {
+  return state.freshness == Freshness::kNoData ||
+         (state.freshness == Freshness::kNoRoom && !state.has_leader);
+}
+
 Failover failover_of(const Rpc& rpc, ServiceState state) {
-  const bool hears_no_leader = !state.has_leader && state.freshness != Freshness::kNoData;
+  const bool hears_no_leader = !state.has_leader && !is_like_stopped_etcd(state);
   return hears_no_leader && rpc.metadata("hasleader") == "true" ? Failover::kNone : failover_of(rpc);
 }
 

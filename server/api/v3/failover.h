@@ -21,7 +21,10 @@ enum class Failover : uint8_t {
 };
 
 Failover failover_of(const Rpc& rpc);
-/// A call that requires a leader gets kNone while there is none, because it must hear "no leader".
+/// True if etcd would accept no connection in this state. The others may well have a leader then.
+bool is_like_stopped_etcd(ServiceState state);
+/// In any other state without a leader, a call that requires one gets kNone, because it must hear "no
+/// leader".
 Failover failover_of(const Rpc& rpc, ServiceState state);
 
 /// False if the member serves this new call, or lets it wait, although it is not current.

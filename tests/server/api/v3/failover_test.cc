@@ -168,6 +168,14 @@ TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
             "etcdserver: no leader");
 }
 
+TEST_F(FailoverTest, AMemberThatHasClosedItsNodeForLackOfRoomDoesNotDenyTheLeader) {
+  backend.lose_leader();
+  backend.service = ServiceState{Freshness::kNoRoom, /*sends_away=*/true, /*has_leader=*/false};
+  for (uint32_t i = 0; i < ReturningCalls::kReturnsMin + 2; ++i)
+    EXPECT_THAT(error_of(open_watch({go_.front(), {"hasleader", "true"}})), testing::HasSubstr("room"));
+  EXPECT_EQ(error_of(open_watch({{"hasleader", "true"}})), "etcdserver: no leader");
+}
+
 TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeaderAndRefusalsWaitUntilTheyHaveMoved) {
   const std::vector<h2::Field> headers{go_.front(), {"hasleader", "true"}};
   const int32_t stream = renew(headers);
