@@ -241,7 +241,7 @@ rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS 
 rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
   LINKS rally_storage rally_rendezvous)
 # The v3 services and our own know the seams server/protocol/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
-set(seams server/rpc/rpc.cc server/rpc/client_table.cc server/config/url.cc server/protocol/v2_json.cc)
+set(seams server/rpc/rpc.cc server/rpc/returning_calls.cc server/rpc/client_table.cc server/config/url.cc server/protocol/v2_json.cc)
 rally_library(rally_api SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} server/api/rally/*.cc
   LINKS rally_storage rally_rendezvous rally_crypt Boost::headers Boost::json OpenSSL::SSL)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)

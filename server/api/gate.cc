@@ -11,6 +11,7 @@ namespace rallypoint::server {
 
 Gate::Gate(const Options& options, const Backend& backend, std::optional<JwtKey> jwt)
     : backend_(backend),
+      request_timeout_(options.request_timeout()),
       authenticator_(backend.shared_cluster_id(),
                      Duration::seconds(static_cast<int64_t>(options.auth_token_ttl)), std::move(jwt),
                      static_cast<int>(options.bcrypt_cost)) {

@@ -45,6 +45,7 @@ class Gate {
   std::shared_ptr<AuditedRequest> begin_audit(Requester& requester, std::string_view action);
 
   const Backend& backend_;
+  const Duration request_timeout_;
   Authenticator authenticator_;
   std::shared_ptr<AuditLog> audit_log_;
   const std::shared_ptr<WriteFollower> writes_ = std::make_shared<WriteFollower>();

@@ -118,13 +118,8 @@ std::optional<Code> result_of_watch_request(std::string_view response) {
   return code == Code::kCancelled ? Code::kInvalidArgument : code;
 }
 
-/// etcd's Go client tries 100 times. A call that can go elsewhere loses little time, and any other waits for
-/// most of its time.
-Duration pause_before_refusal(const ReturningCalls::Try& call, Duration time_left) {
-  constexpr Duration kShortest = Duration::millis(25), kLongest = Duration::millis(250);
-  if (call.refusals < ReturningCalls::kReturnsMin) return kShortest;
-  return time_left.us == 0 ? kLongest : std::clamp(Duration{time_left.us / 100}, kShortest, kLongest);
-}
+/// A call that is held learns so soon that the member has recovered.
+constexpr Duration kRecheckInterval = Duration::millis(50);
 
 }  // namespace
 
@@ -173,22 +168,25 @@ class Gate::GuardedRpc final : public RpcHandler {
   }
   void on_wake() override {
     if (handler_) return handler_->on_wake();
-    if (!std::exchange(awaits_refusal_, false)) return;
+    if (!std::exchange(is_held_, false)) return;
     const ServiceState state = gate_.backend_.service_state();
     if (!must_refuse(state, waiting_.empty() ? std::string_view() : waiting_.front())) return admit();
-    if (ReturningCalls* calls = rpc_.returning_calls()) calls->on_refusal(try_, rpc_.now());
+    if (hold_left_.us > 0) return hold_while_not_current(hold_left_, state);
+    if (has_returned_) return admit();
+    remember_refusal();
     rpc_.finish(refusal(state));
   }
   void on_not_current(ServiceState state) override {
-    if (returned_at_ && rpc_.now() - *returned_at_ < stay(state.freshness)) {
+    if (has_returned_ &&
+        rpc_.now() - try_.arrived < std::max(stay_of_returned_call(state.freshness), try_.hold)) {
       if (is_watch()) rpc_.returning_calls()->on_returned_stream(rpc_.now());
       return;
     }
     // A write that has returned would fail if it were sent away again.
-    if (returned_at_ && !is_repeated() && v3::failover_of(rpc_, state) == v3::Failover::kEtcdGo) return;
+    if (has_returned_ && !is_repeated() && v3::failover_of(rpc_, state) == v3::Failover::kEtcdGo) return;
     if (handler_) {
       handler_->on_not_current(state);
-    } else if (has_begun_ && !awaits_refusal_ && !waiting_.empty() &&
+    } else if (has_begun_ && !is_held_ && !waiting_.empty() &&
                (must_refuse(state, waiting_.front()) || loses_lease_by_waiting(state))) {
       admission_.cancel();  // It waits for a read index.
       rpc_.finish(refusal(state));
@@ -196,13 +194,13 @@ class Gate::GuardedRpc final : public RpcHandler {
   }
   void on_cancel() override {
     if (handler_) return handler_->on_cancel();
-    if (has_begun_ && !awaits_refusal_) admission_.cancel();
+    if (has_begun_ && !is_held_) admission_.cancel();
   }
   /// A waiting member opens its ports anew when it joins. Without a cluster, it has executed nothing.
   [[nodiscard]] Status error_at_stop(const char* why) const override {
     const ServiceState waiting{Freshness::kNoData, /*sends_away=*/true};
     if (gate_.backend_.cluster_id() == 0 && must_refuse(waiting, {})) return refusal(waiting);
-    return awaits_refusal_ ? refusal(refused_in_) : Status::unavailable(why);
+    return is_held_ ? refusal(held_in_) : Status::unavailable(why);
   }
 
  private:
@@ -241,36 +239,43 @@ class Gate::GuardedRpc final : public RpcHandler {
   void begin(std::string_view message) {
     has_begun_ = true;
     const ServiceState state = gate_.backend_.service_state();
+    const Instant now = try_.arrived = rpc_.now();
     if (is_stranded_keep_alive() && rpc_.returning_calls()->must_delay_keep_alive())
-      return decide_after(ReturningCalls::kReopenTime, state);
+      return hold(ReturningCalls::kReopenTime, state);
     if (!must_refuse(state, message)) return admit();
-    if (has_no_other_member(state, message)) {
-      returned_at_ = rpc_.now();
-      return admit();
+    has_returned_ = has_no_other_member(state, message);
+    Duration time = try_.hold;
+    if (has_returned_) {
+      // The node keeps a call until its deadline. Without one, only the rest of a longer hold is spent here.
+      if (try_.deadline || time <= gate_.request_timeout_) return admit();
+      time = {time.us - gate_.request_timeout_.us};
+    } else if (const ReturningCalls* calls = rpc_.returning_calls()) {
+      time = std::max(time, calls->time_to_reopening(rpc_.time_left(), now));
     }
-    Duration pause = pause_before_refusal(try_, rpc_.time_left());
-    if (const ReturningCalls* calls = rpc_.returning_calls())
-      pause = std::max(pause, calls->time_to_reopening(rpc_.time_left(), rpc_.now()));
-    decide_after(pause, state);
+    hold_while_not_current(time, state);
   }
 
-  void decide_after(Duration pause, ServiceState state) {
-    awaits_refusal_ = true;
-    refused_in_ = state;
-    rpc_.wake_after(pause);
+  void hold_while_not_current(Duration time, ServiceState state) {
+    const Duration step = std::min(time, kRecheckInterval);
+    hold_left_ = {time.us - step.us};
+    hold(step, state);
+  }
+
+  void hold(Duration time, ServiceState state) {
+    is_held_ = true;
+    held_in_ = state;
+    rpc_.wake_after(time);
+  }
+
+  void remember_refusal() {
+    if (ReturningCalls* calls = rpc_.returning_calls())
+      calls->on_refusal(try_, rpc_.peer().round_trip, rpc_.now());
   }
 
   /// The Go client may try again. A call that was served as a last resort need not prove that anew.
   void expect_return() {
-    ReturningCalls* calls = rpc_.returning_calls();
-    if (is_stranded_keep_alive()) calls->on_ended_keep_alive(rpc_.now());
-    if (returned_at_ && calls != nullptr) calls->on_refusal(try_, rpc_.now());
-  }
-
-  /// Unlike a watch, a read has only 100 tries, so it stays longer after each return.
-  [[nodiscard]] Duration stay(Freshness freshness) const {
-    const int64_t further_returns = is_watch() ? 0 : int64_t{try_.returns} - ReturningCalls::kReturnsMin;
-    return {stay_of_returned_call(freshness).us * (1 + std::max<int64_t>(further_returns, 0))};
+    if (is_stranded_keep_alive()) rpc_.returning_calls()->on_ended_keep_alive(rpc_.now());
+    if (has_returned_) remember_refusal();
   }
 
   /// True for the Go client's stream of renewals at a member that can neither answer nor relay them.
@@ -291,14 +296,16 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (calls == nullptr) return false;
     const Instant now = rpc_.now();
     const std::hash<std::string_view> hash;
-    try_ = {.hash = hash(method_.path) ^ hash(message), .is_stream = is_watch()};
+    try_ = {.hash = hash(method_.path) ^ hash(message),
+            .patience = v3::patience_of_go_client(method_, state.freshness, gate_.request_timeout_),
+            .is_stream = is_watch()};
     if (const Duration left = rpc_.time_left(); left.us != 0) try_.deadline = now + left;
-    try_ = calls->on_arrival(try_, std::ssize(gate_.backend_.cluster_view().members), now);
-    if (!can_serve || (try_.returns < ReturningCalls::kReturnsMin && !calls->depends_on_member(now)))
-      return false;
+    calls->on_revision(v3::revision_named_in(method_, message));
+    try_ = calls->on_arrival(try_, rpc_.peer().round_trip, now);
+    if (!can_serve || (!try_.has_no_other_member() && !calls->depends_on_member(now))) return false;
     if (is_watch()) calls->on_returned_stream(now);
-    // If this member applies nothing, a write of keys without a deadline fails after 7 s. The client's 100
-    // tries last longer, so further refusals give it the better chance.
+    // If this member applies nothing, a write of keys without a deadline would time out. Refusals last as
+    // long, and are harmless if the equal writes are a loop of the program.
     const bool writes_keys = method_.path.starts_with("/etcdserverpb.KV/") && !is_repeated();
     return try_.deadline || !writes_keys || state.freshness == Freshness::kBehind;
   }
@@ -377,9 +384,10 @@ class Gate::GuardedRpc final : public RpcHandler {
   std::list<std::string> unanswered_watches_;  ///< The objects of each, in the order of the requests.
   bool has_begun_ = false;
   ReturningCalls::Try try_;
-  bool awaits_refusal_ = false;  ///< It is refused at the next on_wake(), unless the member has recovered.
-  ServiceState refused_in_;      ///< The state in which awaits_refusal_ was set.
-  std::optional<Instant> returned_at_;  ///< Set if it is served although the member is not current.
+  bool is_held_ = false;       ///< It waits for on_wake(), and has not been executed.
+  Duration hold_left_;         ///< After the next on_wake().
+  ServiceState held_in_;       ///< The state in which is_held_ was set.
+  bool has_returned_ = false;  ///< It is served although the member is not current.
   bool is_admitted_ = false;
   bool has_passed_message_ = false;
   bool is_half_closed_ = false;

@@ -16,6 +16,7 @@
 #include "client/net/tls_settings.h"
 #include "raft/base/compat.h"
 #include "raft/base/status.h"
+#include "raft/base/units.h"
 #include "server/config/auto_compaction.h"
 #include "server/config/option_values.h"
 
@@ -150,6 +151,8 @@ struct Options {
   /// The node is alone by its options: no peer has to be reached, and the peer port is not worth failing for.
   [[nodiscard]] bool is_single_node() const { return initial_cluster.size() <= 1 && initial_cluster_is_new && !asks_to_join() && !allow_join; }
   [[nodiscard]] bool requires_authentication() const { return !root_password_file.empty() || !root_password_variable.empty(); }
+  /// A call without a deadline times out after this time, as in etcd.
+  [[nodiscard]] Duration request_timeout() const { return Duration::millis(5000 + 2 * int64_t{election_timeout_ms}); }
   /// If the cluster does not list this member, it asks the leader to add it.
   [[nodiscard]] bool asks_to_join() const { return !join.empty() || !wanted_size_file.empty(); }
 };

@@ -54,7 +54,7 @@ NodeSettings settings_from(const Options& options, unsigned wanted_size, WorkTim
   settings.auto_compaction = options.auto_compaction;
   settings.data_dir = options.data_dir;
   settings.requests.session = random_id() | 1;
-  settings.requests.v3.timeout = Duration::millis(5000 + 2 * int64_t{options.election_timeout_ms});
+  settings.requests.v3.timeout = options.request_timeout();
   settings.requests.v3.quota_bytes = static_cast<int64_t>(options.quota_backend_bytes);
   settings.requests.memory_quota_bytes = settings.requests.v3.quota_bytes;
   settings.requests.keeps_store_keys = options.keep_store_keys;

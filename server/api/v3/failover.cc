@@ -1,5 +1,7 @@
 #include "server/api/v3/failover.h"
 
+#include <algorithm>
+
 #include "raft/base/movable.h"
 #include "server/api/v3/validate.h"
 #include "server/protocol/errors.h"
@@ -54,6 +56,27 @@ bool is_refused(Failover client, const RpcMethod& method, std::string_view messa
           method);
   return !is_about_member && !takes_one_of<etcd::LeaseKeepAliveRequest>(method) &&
          !is_serializable_read(method, message);
+}
+
+Duration patience_of_go_client(const RpcMethod& method, Freshness freshness, Duration request_timeout) {
+  namespace etcd = etcdserverpb;
+  constexpr int64_t kTries = 100;
+  // A member without data always refuses. Release 0.4.0 did so after 250 ms.
+  if (freshness == Freshness::kNoData) return Duration::millis(kTries * 250);
+  const bool is_repeated_after_timeout =
+      method.path.starts_with("/etcdserverpb.Lease/") ||
+      takes_one_of<etcd::RangeRequest, etcd::AlarmRequest, etcd::AuthenticateRequest,
+                   etcd::AuthUserListRequest, etcd::AuthUserGetRequest, etcd::AuthRoleListRequest,
+                   etcd::AuthRoleGetRequest>(method);
+  return is_repeated_after_timeout ? Duration{kTries * request_timeout.us} : request_timeout;
+}
+
+int64_t revision_named_in(const RpcMethod& method, std::string_view message) {
+  etcdserverpb::RangeRequest range;
+  if (!takes_one_of<etcdserverpb::RangeRequest>(method) ||
+      !range.ParseFromArray(message.data(), static_cast<int>(message.size())))
+    return 0;
+  return std::max(range.revision(), range.max_create_revision());
 }
 
 /// See isSafeRetryMutableRPC in etcd's client/v3/retry.go. The text is one of gRPC's.

@@ -161,6 +161,21 @@ TEST_F(FailoverTest, AReadThatHasReturnedAndTimedOutIsNotRefusedAgain) {
   EXPECT_EQ(in_a_row, 2);
 }
 
+TEST_F(FailoverTest, AHeldCallIsServedAsSoonAsTheMemberHasRecovered) {
+  stall();
+  for (int i = 0; i < 6; ++i) {
+    error_of(client_->call(kRangePath, range(), go_));
+    // The member takes this for the time in which the others hold the call.
+    std::this_thread::sleep_for(std::chrono::milliseconds(i == 5 ? 3000 : 250));
+  }
+  client_->call(kRangePath, range(), go_);
+  ASSERT_TRUE(client_->alive());
+  std::this_thread::sleep_for(std::chrono::milliseconds(300));
+  EXPECT_TRUE(backend.idle());
+  backend.service = ServiceState();
+  EXPECT_TRUE(backend.next<V3Read>());
+}
+
 TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
   backend.lose_leader();
   backend.service = ServiceState{Freshness::kNoContact, /*sends_away=*/true, /*has_leader=*/false};
