@@ -170,7 +170,10 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (handler_) return handler_->on_wake();
     if (!std::exchange(is_held_, false)) return;
     const ServiceState state = gate_.backend_.service_state();
-    if (!must_refuse(state, waiting_.empty() ? std::string_view() : waiting_.front())) return admit();
+    // The check parses the request, so a long hold repeats it only after a change.
+    const bool is_unchanged = hold_left_.us > 0 && state == held_in_;
+    if (!is_unchanged && !must_refuse(state, waiting_.empty() ? std::string_view() : waiting_.front()))
+      return admit();
     if (hold_left_.us > 0) return hold_while_not_current(hold_left_, state);
     if (has_returned_) return admit();
     remember_refusal();
@@ -268,8 +271,7 @@ class Gate::GuardedRpc final : public RpcHandler {
   }
 
   void remember_refusal() {
-    if (ReturningCalls* calls = rpc_.returning_calls())
-      calls->on_refusal(try_, rpc_.peer().round_trip, rpc_.now());
+    if (ReturningCalls* calls = rpc_.returning_calls()) calls->on_refusal(try_, rpc_.now());
   }
 
   /// The Go client may try again. A call that was served as a last resort need not prove that anew.
@@ -295,13 +297,16 @@ class Gate::GuardedRpc final : public RpcHandler {
     ReturningCalls* calls = rpc_.returning_calls();
     if (calls == nullptr) return false;
     const Instant now = rpc_.now();
+    const Duration left = rpc_.time_left();
     const std::hash<std::string_view> hash;
     try_ = {.hash = hash(method_.path) ^ hash(message),
-            .patience = v3::patience_of_go_client(method_, state.freshness, gate_.request_timeout_),
+            .patience = v3::patience_of_go_client(method_, left, state.freshness, gate_.request_timeout_),
             .is_stream = is_watch()};
-    if (const Duration left = rpc_.time_left(); left.us != 0) try_.deadline = now + left;
+    if (left.us != 0) try_.deadline = now + left;
     calls->on_revision(v3::revision_named_in(method_, message));
-    try_ = calls->on_arrival(try_, rpc_.peer().round_trip, now);
+    try_ = calls->on_arrival(try_, now);
+    // A member that is only behind answers late, which is better than no answer.
+    if (state.freshness == Freshness::kBehind && !is_watch() && try_.keeps_returning()) return true;
     if (!can_serve || (!try_.has_no_other_member() && !calls->depends_on_member(now))) return false;
     if (is_watch()) calls->on_returned_stream(now);
     // If this member applies nothing, a write of keys without a deadline would time out. Refusals last as

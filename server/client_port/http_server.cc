@@ -1,7 +1,6 @@
 #include "server/client_port/http_server.h"
 
 #include <fcntl.h>
-#include <netinet/tcp.h>
 #include <pthread.h>
 #include <sys/resource.h>
 
@@ -41,12 +40,6 @@ static WebGuard web_guard_from(const Options& options) {
   boost::system::error_code ignored;
   settings.own_hosts.push_back(asio::ip::host_name(ignored));
   return WebGuard(settings);
-}
-
-static Duration round_trip_of(net::Stream::Socket& socket) {
-  tcp_info info{};
-  socklen_t size = sizeof info;
-  return Duration::micros(::getsockopt(socket.native_handle(), IPPROTO_TCP, TCP_INFO, &info, &size) == 0 ? info.tcpi_rtt : 0);
 }
 
 HttpLimits limits_from(const Options& options) {
@@ -199,7 +192,6 @@ struct HttpServer::Parts {
   /// Runs on the thread of `loop`.
   void serve(NetLoop& loop, net::Stream&& stream, const Service& service) {
     ClientPeer peer{remote_address_of(stream.socket())};
-    peer.round_trip = round_trip_of(stream.socket());
     peer.count_in(clients.at(std::ranges::find_if(loops, [&](const auto& own) { return own.get() == &loop; }) - loops.begin()));
     if (const net::TlsStream* secured = stream.tls()) {
       counters.tls_handshakes.fetch_add(1, std::memory_order_relaxed);

@@ -8,7 +8,6 @@
 #include <string_view>
 
 #include "client/net/tls_context.h"
-#include "raft/base/units.h"
 #include "storage/auth/caller.h"
 
 namespace rallypoint::server {
@@ -24,7 +23,6 @@ struct ClientPeer {
   uint64_t address_hash = 0;
   /// The net loop closes the connection at its next tick after the client's certificate was revoked.
   std::shared_ptr<const net::RevocableChain> chain;
-  Duration round_trip;  ///< As TCP measured it when the connection was opened, or 0.
 
   [[nodiscard]] bool is_revoked() const { return chain && chain->is_revoked; }
   /// Sets `table` and `address_hash`. `address` must be set.

@@ -65,6 +65,8 @@ struct GrpcCallbacks {
     switch (frame->hd.type) {
       case NGHTTP2_SETTINGS:
         self.greeted_ = true;
+        // Unlike TCP's measure, this one includes proxies.
+        if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) self.returning_calls_.set_round_trip(self.host_.now() - self.opened_at_);
         return self.count_control() ? 0 : NGHTTP2_ERR_CALLBACK_FAILURE;
       case NGHTTP2_PING:
         ++self.pings_;
@@ -125,6 +127,7 @@ struct GrpcCallbacks {
 
 GrpcCore::GrpcCore(Host& host, const RpcTable& table, const GrpcLimits& limits, Account account, const HttpSite* site)
     : host_(host), table_(table), limits_(limits), account_(account), site_(site), second_began_(host.now()) {
+  opened_at_ = second_began_;
   nghttp2_option* option = nullptr;
   RALLY_CHECK(nghttp2_option_new(&option) == 0);
   nghttp2_option_set_max_send_header_block_length(option, 64 << 10);

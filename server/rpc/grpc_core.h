@@ -184,6 +184,7 @@ class GrpcCore {
   std::vector<int32_t> drained_;    ///< streams that were backed up and may go on
   std::deque<int32_t> held_;        ///< streams whose messages wait until the client has read
   ReturningCalls returning_calls_;
+  Instant opened_at_;               ///< The server sends its settings then.
   StallDetector stall_;             ///< of all calls together
   size_t held_calls_ = 0;           ///< unfinished calls of held methods
   size_t short_http_requests_ = 0;  ///< see GrpcLimits::short_http_requests_max

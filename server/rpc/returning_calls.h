@@ -6,9 +6,11 @@
 // tries last as long as they would without refusals. A call that returns at once each time has no other
 // member, and is served like those of other clients.
 //
-// A call is recognized by its method, its first message and its deadline. Equal calls may also be a loop of
-// the program that another member serves. Such a loop stays away for its own period, while a call that all
-// members hold stays away for longer each time. So the time away limits the hold.
+// A call is recognized by its method, its first message and its deadline, so equal calls share one count.
+// Without a deadline, they may also be a loop of the program that another member serves. Such a loop stays
+// away for its own period, while a call that all members hold stays away for longer each time. So the time
+// away limits the hold. If equal calls overlap, that time is unknown, and they wait about as long as without
+// refusals.
 //
 // The client takes its endpoints in turn, and opens a stream of renewals again 0.5 s after an error. Since
 // refused calls skip this member, a program that makes its calls in pairs would send that stream here each
@@ -38,27 +40,30 @@ class ReturningCalls {
   struct Try {
     uint64_t hash = 0;
     std::optional<Instant> deadline;
-    Duration patience;  ///< Without a deadline, the 100 tries must last at least so long.
+    Duration patience;  ///< The 100 tries must last at least so long.
     bool is_stream = false;
 
     // on_arrival() sets the rest.
-    Instant arrived;
-    Duration share;                 ///< The tries should take this long on average.
-    uint32_t refusals = 0;          ///< Of equal calls before this one.
-    uint32_t returns = 0;           ///< How many of the last ones came after the client's own pause.
-    uint32_t quick_returns = 0;     ///< How many of the last ones came without a pause.
-    Duration away;                  ///< The longest of the recent times between a refusal and the next try.
-    Duration owed;                  ///< By so much, the earlier tries were shorter than their shares.
+    Instant first_arrived, arrived;
+    uint32_t refusals = 0;       ///< How many equal calls were refused one after another before it.
+    uint32_t returns = 0;        ///< How many of the last ones came after the client's own pause.
+    uint32_t quick_returns = 0;  ///< How many of the last ones came without a pause.
+    /// The longest recent time from a refusal to the next try. It is unknown once equal calls have
+    /// overlapped.
+    std::optional<Duration> away = Duration();
     Duration hold = kShortestHold;  ///< The member should keep this try for so long.
 
-    [[nodiscard]] bool has_no_other_member() const { return returns >= kReturnsMin; }
+    [[nodiscard]] bool has_no_other_member() const { return std::min(returns, refusals) >= kReturnsMin; }
+    /// True if other members seem to refuse it too.
+    [[nodiscard]] bool keeps_returning() const;
   };
 
-  /// `round_trip` is that of the connection.
-  [[nodiscard]] Try on_arrival(Try call, Duration round_trip, Instant now);
+  void set_round_trip(Duration time) { round_trip_ = std::min(time, kShortMemory); }
+
+  [[nodiscard]] Try on_arrival(Try call, Instant now);
   /// The member has ended the try with an error after which the client tries again.
-  void on_refusal(const Try& call, Duration round_trip, Instant now);
-  /// A request names this revision. A newer one than before shows that another member serves the client.
+  void on_refusal(const Try& call, Instant now);
+  /// A request names this revision. A newer one than before suggests that another member serves the client.
   /// Without this, the programs that wait for one lock would delay each other, and look like an outage.
   void on_revision(int64_t revision);
 
@@ -84,7 +89,11 @@ class ReturningCalls {
     Instant forgotten_at;
   };
 
-  std::vector<Refused> refused_;  ///< The oldest is first.
+  /// The entry of the equal calls, or null.
+  Refused* find(const Try& call, Instant now);
+
+  std::vector<Refused> refused_;
+  Duration round_trip_;
   int64_t newest_revision_ = 0;
   Instant depends_until_;
   uint32_t keep_alives_ = 0;

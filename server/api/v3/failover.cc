@@ -58,23 +58,27 @@ bool is_refused(Failover client, const RpcMethod& method, std::string_view messa
          !is_serializable_read(method, message);
 }
 
-Duration patience_of_go_client(const RpcMethod& method, Freshness freshness, Duration request_timeout) {
+Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Freshness freshness,
+                               Duration request_timeout) {
   namespace etcd = etcdserverpb;
   constexpr int64_t kTries = 100;
-  // A member without data always refuses. Release 0.4.0 did so after 250 ms.
-  if (freshness == Freshness::kNoData) return Duration::millis(kTries * 250);
+  // A member without data lets no call wait. Release 0.4.0 refused each try after at most 250 ms.
+  if (constexpr Duration kLongest = Duration::millis(kTries * 250); freshness == Freshness::kNoData)
+    return time_left.us == 0 ? kLongest : std::min(time_left, kLongest);
+  if (time_left.us != 0) return time_left;
   const bool is_repeated_after_timeout =
       method.path.starts_with("/etcdserverpb.Lease/") ||
-      takes_one_of<etcd::RangeRequest, etcd::AlarmRequest, etcd::AuthenticateRequest,
-                   etcd::AuthUserListRequest, etcd::AuthUserGetRequest, etcd::AuthRoleListRequest,
-                   etcd::AuthRoleGetRequest>(method);
+      takes_one_of<etcd::RangeRequest, etcd::AlarmRequest, etcd::AuthUserListRequest,
+                   etcd::AuthUserGetRequest, etcd::AuthRoleListRequest, etcd::AuthRoleGetRequest>(method);
   return is_repeated_after_timeout ? Duration{kTries * request_timeout.us} : request_timeout;
 }
 
 int64_t revision_named_in(const RpcMethod& method, std::string_view message) {
+  const auto size = static_cast<int>(message.size());
+  if (etcdserverpb::WatchRequest watch; takes_one_of<etcdserverpb::WatchRequest>(method))
+    return watch.ParseFromArray(message.data(), size) ? watch.create_request().start_revision() : 0;
   etcdserverpb::RangeRequest range;
-  if (!takes_one_of<etcdserverpb::RangeRequest>(method) ||
-      !range.ParseFromArray(message.data(), static_cast<int>(message.size())))
+  if (!takes_one_of<etcdserverpb::RangeRequest>(method) || !range.ParseFromArray(message.data(), size))
     return 0;
   return std::max(range.revision(), range.max_create_revision());
 }

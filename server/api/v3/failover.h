@@ -30,10 +30,12 @@ Failover failover_of(const Rpc& rpc, ServiceState state);
 /// False if the member serves this new call, or lets it wait, although it is not current.
 bool is_refused(Failover client, const RpcMethod& method, std::string_view message, Freshness freshness);
 
-/// How long the Go client waits for a call without a deadline if no member refuses it, and none can answer.
-Duration patience_of_go_client(const RpcMethod& method, Freshness freshness, Duration request_timeout);
+/// How long the Go client waits for a call that no member can answer, if none sends it away. A `time_left` of
+/// 0 means no deadline.
+Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Freshness freshness,
+                               Duration request_timeout);
 
-/// The newest revision that a request to read keys names, or 0.
+/// The newest revision that a request to read or watch keys names, or 0.
 int64_t revision_named_in(const RpcMethod& method, std::string_view message);
 
 /// Gives the error the only text after which the Go client repeats a write. The call was never proposed.

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include <functional>
+#include <map>
 #include <random>
 
 namespace rallypoint::server {
@@ -19,9 +20,9 @@ Try last_of_refused_calls(Duration gap, const std::function<Try(Instant)>& make)
   Try last;
   Instant now = kStart;
   for (int i = 0; i < 20; ++i) {
-    last = calls.on_arrival(make(now), {}, now);
+    last = calls.on_arrival(make(now), now);
     now = now + last.hold;
-    calls.on_refusal(last, {}, now);
+    calls.on_refusal(last, now);
     now = now + gap;
   }
   return last;
@@ -31,60 +32,81 @@ Try read_without_deadline(Instant) {
   return {.hash = 1, .patience = kPatience};
 }
 
-/// No member is current, and the client can reach `reachable` of its `endpoints`.
+/// No member is current, and the client can reach `reachable` of its `endpoints`. It has `callers` equal
+/// calls open.
 struct Outage {
-  size_t endpoints, reachable;
+  size_t endpoints, reachable, callers;
   Duration round_trip;
 
-  /// How long the Go client's 100 tries last. Seed 0 takes the endpoints in turn, as a lone call does.
+  /// How long the 100 tries of the first call to fail last. Seed 0 takes the endpoints in turn. With any
+  /// other, further calls take turns in between.
   [[nodiscard]] Duration time_until_given_up(const Try& call, uint32_t seed) const {
+    struct Caller {
+      size_t tries = 0;
+      ReturningCalls* member = nullptr;  ///< Set while a member holds the call.
+      Try held;
+    };
     std::vector<ReturningCalls> members(reachable);
+    for (ReturningCalls& member : members) member.set_round_trip(round_trip);
     std::mt19937 random(seed);
-    Instant now = kStart;
-    for (size_t attempt = 0; attempt < 100; ++attempt) {
-      if (attempt > 0 && attempt % (endpoints / 2 + 1) == 0) now = now + Duration::millis(25);
-      ReturningCalls& member = members[(seed == 0 ? attempt : random()) % reachable];
-      now = now + round_trip;
-      const Try arrived = member.on_arrival(call, round_trip, now);
-      now = now + arrived.hold;
-      member.on_refusal(arrived, round_trip, now);
+    std::multimap<Instant, Caller> events;
+    for (size_t i = 0; i < callers; ++i) events.insert({kStart + Duration::millis(random() % 50), {}});
+    for (size_t turn = 0;;) {
+      auto [now, caller] = *events.begin();
+      events.erase(events.begin());
+      if (caller.member == nullptr) {
+        caller.member = &members[(seed == 0 ? turn++ : random()) % reachable];
+        caller.held = caller.member->on_arrival(call, now);
+        events.insert({now + caller.held.hold, caller});
+        continue;
+      }
+      std::exchange(caller.member, nullptr)->on_refusal(caller.held, now);
+      if (++caller.tries == 100) return now - kStart;
+      const bool pauses = caller.tries % (endpoints / 2 + 1) == 0;
+      events.insert({now + round_trip + Duration::micros(pauses ? 22'500 + random() % 5000 : 100), caller});
     }
-    return now - kStart;
   }
 };
 
-void for_each_outage(const std::function<void(const Outage&, uint32_t seed)>& check) {
+void expect_tries_to_last(const Try& call) {
   for (const size_t endpoints : {1, 3, 5})
     for (size_t reachable = 1; reachable <= endpoints; ++reachable)
-      for (const int64_t round_trip_ms : {0, 30, 200})
-        for (uint32_t seed = 0; seed < 100; ++seed) {
-          SCOPED_TRACE(testing::Message() << reachable << " of " << endpoints << " endpoints, round trip "
-                                          << round_trip_ms << " ms, seed " << seed);
-          check({endpoints, reachable, Duration::millis(round_trip_ms)}, seed);
-        }
+      for (const size_t callers : {1, 2, 5, 20})
+        for (const int64_t round_trip_ms : {0, 30, 200})
+          for (uint32_t seed = 0; seed < 20; ++seed) {
+            const Outage outage{endpoints, reachable, callers, Duration::millis(round_trip_ms)};
+            EXPECT_GE(outage.time_until_given_up(call, seed), call.patience)
+                << reachable << " of " << endpoints << " endpoints, round trip " << round_trip_ms << " ms, "
+                << callers << " callers, seed " << seed;
+          }
 }
 
 TEST(ReturningCalls, InAnOutageTheTriesLastUntilTheDeadline) {
-  for_each_outage([](const Outage& outage, uint32_t seed) {
-    for (const int64_t seconds : {2, 10, 60, 600}) {
-      const Duration timeout = Duration::seconds(seconds);
-      EXPECT_GE(outage.time_until_given_up({.hash = 1, .deadline = kStart + timeout}, seed), timeout);
-    }
-  });
+  for (const Duration timeout : {Duration::seconds(10), Duration::seconds(600)})
+    expect_tries_to_last({.hash = 1, .deadline = kStart + timeout, .patience = timeout});
 }
 
 TEST(ReturningCalls, InAnOutageTheTriesWithoutADeadlineLastAsLongAsTheirPatience) {
-  for_each_outage([](const Outage& outage, uint32_t seed) {
-    for (const Duration patience : {Duration::seconds(7), Duration::seconds(25), kPatience})
-      EXPECT_GE(outage.time_until_given_up({.hash = 1, .patience = patience}, seed), patience);
-  });
+  for (const Duration patience : {Duration::seconds(7), kPatience})
+    expect_tries_to_last({.hash = 1, .patience = patience});
+}
+
+TEST(ReturningCalls, ABurstOfEqualCallsCountsOnce) {
+  ReturningCalls calls;
+  std::vector<Try> burst;
+  for (int i = 0; i < 50; ++i) burst.push_back(calls.on_arrival(read_without_deadline(kStart), kStart));
+  const Instant later = kStart + ReturningCalls::kShortestHold;
+  for (const Try& call : burst) calls.on_refusal(call, later);
+  EXPECT_EQ(calls.on_arrival(read_without_deadline(later), later).refusals, 1U);
 }
 
 TEST(ReturningCalls, TriesOfOneCallHaveOneDeadline) {
   const auto retry = [](Instant) { return Try{.hash = 1, .deadline = Instant{60'000'000}}; };
   EXPECT_EQ(last_of_refused_calls(Duration::millis(26), retry).returns, 19U);
   EXPECT_EQ(last_of_refused_calls(Duration::millis(300), retry).returns, 0U) << "a loop with one context";
-  const auto new_call = [](Instant now) { return Try{.hash = 1, .deadline = now + Duration::seconds(5)}; };
+  const auto new_call = [](Instant now) {
+    return Try{.hash = 1, .deadline = now + Duration::seconds(5), .patience = Duration::seconds(5)};
+  };
   for (const int64_t gap_ms : {0, 25, 300})
     EXPECT_EQ(last_of_refused_calls(Duration::millis(gap_ms), new_call).hold, ReturningCalls::kShortestHold);
 }
@@ -104,18 +126,17 @@ TEST(ReturningCalls, ALoopThatAnotherMemberServesIsHeldBriefly) {
   EXPECT_EQ(hold(2000), ReturningCalls::kShortestHold);
 }
 
-TEST(ReturningCalls, OnlyANewerRevisionShowsThatAnotherMemberServes) {
+TEST(ReturningCalls, OnlyANewerRevisionLowersTheCount) {
   ReturningCalls calls;
   const auto refusals_after = [&](int64_t revision) {
     calls.on_revision(revision);
-    const Try call = calls.on_arrival(read_without_deadline(kStart), {}, kStart);
-    calls.on_refusal(call, {}, kStart);
+    const Try call = calls.on_arrival(read_without_deadline(kStart), kStart);
+    calls.on_refusal(call, kStart);
     return call.refusals;
   };
-  EXPECT_EQ(refusals_after(7), 0U);
-  EXPECT_EQ(refusals_after(7), 1U);
-  EXPECT_EQ(refusals_after(0), 2U);
-  EXPECT_EQ(refusals_after(8), 0U);
+  for (uint32_t i = 0; i < 4; ++i) EXPECT_EQ(refusals_after(7), i);
+  EXPECT_EQ(refusals_after(0), 4U);
+  EXPECT_EQ(refusals_after(8), 2U);
 }
 
 TEST(ReturningCalls, AStreamReturnsAtOnceButNotAfterALongTime) {

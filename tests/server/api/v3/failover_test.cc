@@ -5,6 +5,7 @@
 
 #include <thread>
 
+#include "server/api/v3/services.h"
 #include "server/protocol/errors.h"
 #include "storage/etcd_api/lock.pb.h"
 #include "tests/support/http2_fixture.h"
@@ -33,6 +34,13 @@ class FailoverTest : public Http2Test {
     const int32_t stream = client_->open(kWatchPath, headers);
     client_->write(stream, watch().SerializeAsString());
     return stream;
+  }
+  void refuse_overlapping_reads(int rounds) {
+    for (int i = 0; i < rounds; ++i) {
+      const int32_t first = client_->call(kRangePath, range(), go_);
+      error_of(client_->call(kRangePath, range(), go_));
+      error_of(first);
+    }
   }
   int32_t renew(const std::vector<h2::Field>& headers) {
     const int32_t stream = client_->open(kKeepAlivePath, headers);
@@ -163,17 +171,55 @@ TEST_F(FailoverTest, AReadThatHasReturnedAndTimedOutIsNotRefusedAgain) {
 
 TEST_F(FailoverTest, AHeldCallIsServedAsSoonAsTheMemberHasRecovered) {
   stall();
-  for (int i = 0; i < 6; ++i) {
-    error_of(client_->call(kRangePath, range(), go_));
-    // The member takes this for the time in which the others hold the call.
-    std::this_thread::sleep_for(std::chrono::milliseconds(i == 5 ? 3000 : 250));
-  }
+  refuse_overlapping_reads(7);
   client_->call(kRangePath, range(), go_);
   ASSERT_TRUE(client_->alive());
   std::this_thread::sleep_for(std::chrono::milliseconds(300));
   EXPECT_TRUE(backend.idle());
+  const auto recovered_at = std::chrono::steady_clock::now();
   backend.service = ServiceState();
   EXPECT_TRUE(backend.next<V3Read>());
+  EXPECT_LT(std::chrono::steady_clock::now() - recovered_at, std::chrono::seconds(8)) << "the hold has 10 s";
+}
+
+TEST_F(FailoverTest, AMemberThatIsBehindServesEqualCallsThatKeepReturning) {
+  backend.service = ServiceState{Freshness::kBehind, /*sends_away=*/true};
+  refuse_overlapping_reads(5);
+  for (int i = 0; i < 2 && backend.idle(); ++i) {
+    client_->call(kRangePath, range(), go_);
+    std::this_thread::sleep_for(std::chrono::milliseconds(500));
+  }
+  EXPECT_TRUE(backend.next<V3Read>());
+}
+
+TEST_F(FailoverTest, TheRevisionsOfALockShowThatAnotherMemberServes) {
+  RpcTable methods;
+  register_v3_services(methods, {});
+  const RpcMethod& read = *methods.find(kRangePath);
+  etcdserverpb::RangeRequest predecessor = range();
+  predecessor.set_max_create_revision(7);
+  EXPECT_EQ(v3::revision_named_in(read, predecessor.SerializeAsString()), 7);
+  EXPECT_EQ(v3::revision_named_in(read, range().SerializeAsString()), 0);
+  etcdserverpb::WatchRequest deletion = watch();
+  deletion.mutable_create_request()->set_start_revision(9);
+  EXPECT_EQ(v3::revision_named_in(*methods.find(kWatchPath), deletion.SerializeAsString()), 9);
+}
+
+TEST_F(FailoverTest, TheTriesMustLastAsLongAsWithoutRefusals) {
+  RpcTable methods;
+  register_v3_services(methods, {});
+  const auto seconds = [&](std::string_view path, int64_t left, Freshness freshness) {
+    return v3::patience_of_go_client(*methods.find(path), Duration::seconds(left), freshness,
+                                     Duration::seconds(7))
+               .us /
+           1'000'000;
+  };
+  EXPECT_EQ(seconds(kPutPath, 0, Freshness::kNoContact), 7);
+  EXPECT_EQ(seconds(kRangePath, 0, Freshness::kNoContact), 700);
+  EXPECT_EQ(seconds("/etcdserverpb.Lease/LeaseGrant", 0, Freshness::kNoContact), 700);
+  EXPECT_EQ(seconds(kPutPath, 60, Freshness::kNoContact), 60);
+  EXPECT_EQ(seconds(kRangePath, 0, Freshness::kNoData), 25);
+  EXPECT_EQ(seconds(kRangePath, 60, Freshness::kNoData), 25);
 }
 
 TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
