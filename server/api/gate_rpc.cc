@@ -305,14 +305,18 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (left.us != 0) try_.deadline = now + left;
     calls->on_revision(v3::revision_named_in(method_, message));
     try_ = calls->on_arrival(try_, now);
-    // A member that is only behind answers late, which is better than no answer.
-    if (state.freshness == Freshness::kBehind && !is_watch() && try_.keeps_returning()) return true;
-    if (!can_serve || (!try_.has_no_other_member() && !calls->depends_on_member(now))) return false;
+    // A member that is only behind answers late, which is better than no answer. Any other would keep the
+    // call for so long that the other members forget it.
+    const bool answers_late = state.freshness == Freshness::kBehind;
+    const bool has_returned = try_.has_no_other_member() ||
+                              (answers_late && !is_watch() && try_.keeps_returning()) ||
+                              ((answers_late || is_watch()) && calls->depends_on_member(now));
+    if (!can_serve || !has_returned) return false;
     if (is_watch()) calls->on_returned_stream(now);
     // If this member applies nothing, a write of keys without a deadline would time out. Refusals last as
     // long, and are harmless if the equal writes are a loop of the program.
     const bool writes_keys = method_.path.starts_with("/etcdserverpb.KV/") && !is_repeated();
-    return try_.deadline || !writes_keys || state.freshness == Freshness::kBehind;
+    return try_.deadline || !writes_keys || answers_late;
   }
 
   void admit() {

@@ -41,6 +41,8 @@ void V3Handler::send_away(Failover client, Freshness freshness) {
   const bool is_first_tick = !std::exchange(has_seen_not_current_, true);
   // A proposed write keeps its whole time: the client must not repeat it, and the fault may be a short outage of all members.
   if (awaits_ == Awaits::kWrite && is_first_tick) rpc_.submit(CancelCall{.call = rpc_.call(), .only_if_unproposed = true});
+  // A client without another member would begin the read anew, and could miss a deadline that it meets by waiting.
+  if (freshness == Freshness::kBehind && rpc_.time_left().us != 0) return;
   // By the second tick, the watch of a Go client without another member has returned (server/rpc/returning_calls.h).
   if (awaits_ == Awaits::kLinearizableRead && !is_first_tick) fail(with_text_for_repetition(not_current_error(freshness)));
 }

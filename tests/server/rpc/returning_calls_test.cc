@@ -11,14 +11,14 @@ namespace {
 
 using Try = ReturningCalls::Try;
 
-constexpr Duration kPatience = Duration::seconds(700);
-constexpr Instant kStart{1'000'000};
+constexpr Duration kReadPatience = Duration::seconds(700);
+constexpr Instant kFirstTry{1'000'000};
 
 /// The last of 20 calls, each of which is held and then stays away for `gap`.
 Try last_of_refused_calls(Duration gap, const std::function<Try(Instant)>& make) {
   ReturningCalls calls;
   Try last;
-  Instant now = kStart;
+  Instant now = kFirstTry;
   for (int i = 0; i < 20; ++i) {
     last = calls.on_arrival(make(now), now);
     now = now + last.hold;
@@ -29,7 +29,7 @@ Try last_of_refused_calls(Duration gap, const std::function<Try(Instant)>& make)
 }
 
 Try read_without_deadline(Instant) {
-  return {.hash = 1, .patience = kPatience};
+  return {.hash = 1, .patience = kReadPatience};
 }
 
 /// No member is current, and the client can reach `reachable` of its `endpoints`. It has `callers` equal
@@ -50,7 +50,7 @@ struct Outage {
     for (ReturningCalls& member : members) member.set_round_trip(round_trip);
     std::mt19937 random(seed);
     std::multimap<Instant, Caller> events;
-    for (size_t i = 0; i < callers; ++i) events.insert({kStart + Duration::millis(random() % 50), {}});
+    for (size_t i = 0; i < callers; ++i) events.insert({kFirstTry + Duration::millis(random() % 50), {}});
     for (size_t turn = 0;;) {
       auto [now, caller] = *events.begin();
       events.erase(events.begin());
@@ -61,7 +61,7 @@ struct Outage {
         continue;
       }
       std::exchange(caller.member, nullptr)->on_refusal(caller.held, now);
-      if (++caller.tries == 100) return now - kStart;
+      if (++caller.tries == 100) return now - kFirstTry;
       const bool pauses = caller.tries % (endpoints / 2 + 1) == 0;
       events.insert({now + round_trip + Duration::micros(pauses ? 22'500 + random() % 5000 : 100), caller});
     }
@@ -83,19 +83,19 @@ void expect_tries_to_last(const Try& call) {
 
 TEST(ReturningCalls, InAnOutageTheTriesLastUntilTheDeadline) {
   for (const Duration timeout : {Duration::seconds(10), Duration::seconds(600)})
-    expect_tries_to_last({.hash = 1, .deadline = kStart + timeout, .patience = timeout});
+    expect_tries_to_last({.hash = 1, .deadline = kFirstTry + timeout, .patience = timeout});
 }
 
 TEST(ReturningCalls, InAnOutageTheTriesWithoutADeadlineLastAsLongAsTheirPatience) {
-  for (const Duration patience : {Duration::seconds(7), kPatience})
+  for (const Duration patience : {Duration::seconds(7), kReadPatience})
     expect_tries_to_last({.hash = 1, .patience = patience});
 }
 
 TEST(ReturningCalls, ABurstOfEqualCallsCountsOnce) {
   ReturningCalls calls;
   std::vector<Try> burst;
-  for (int i = 0; i < 50; ++i) burst.push_back(calls.on_arrival(read_without_deadline(kStart), kStart));
-  const Instant later = kStart + ReturningCalls::kShortestHold;
+  for (int i = 0; i < 50; ++i) burst.push_back(calls.on_arrival(read_without_deadline(kFirstTry), kFirstTry));
+  const Instant later = kFirstTry + ReturningCalls::kShortestHold;
   for (const Try& call : burst) calls.on_refusal(call, later);
   EXPECT_EQ(calls.on_arrival(read_without_deadline(later), later).refusals, 1U);
 }
@@ -130,8 +130,8 @@ TEST(ReturningCalls, OnlyANewerRevisionLowersTheCount) {
   ReturningCalls calls;
   const auto refusals_after = [&](int64_t revision) {
     calls.on_revision(revision);
-    const Try call = calls.on_arrival(read_without_deadline(kStart), kStart);
-    calls.on_refusal(call, kStart);
+    const Try call = calls.on_arrival(read_without_deadline(kFirstTry), kFirstTry);
+    calls.on_refusal(call, kFirstTry);
     return call.refusals;
   };
   for (uint32_t i = 0; i < 4; ++i) EXPECT_EQ(refusals_after(7), i);

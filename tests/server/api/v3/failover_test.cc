@@ -130,6 +130,17 @@ TEST_F(FailoverTest, AWaitingReadIsEnded) {
   EXPECT_TRUE(backend.next<CancelCall>());
 }
 
+TEST_F(FailoverTest, AReadWithADeadlineKeepsItsPlaceAtAMemberThatIsBehind) {
+  const int32_t read = client_->call(kRangePath, range(), {go_.front(), {"grpc-timeout", "60S"}});
+  const auto asked = backend.next<V3Read>();
+  const int32_t without_deadline = client_->call(kRangePath, range(), go_);
+  ASSERT_TRUE(asked && backend.next<V3Read>());
+  backend.service = ServiceState{Freshness::kBehind, /*sends_away=*/true};
+  EXPECT_EQ(error_of(without_deadline), kRepeatText);
+  answer(asked->call, etcdserverpb::RangeResponse());
+  EXPECT_EQ(client_->wait(read).status(), static_cast<int>(Code::kOk));
+}
+
 TEST_F(FailoverTest, OnlyWatchesThatResumeSilentlyAreSentAway) {
   open_watch({});
   ASSERT_TRUE(backend.next<V3WatchMessage>());
@@ -149,6 +160,8 @@ TEST_F(FailoverTest, AWatchThatKeepsReturningIsServedAndSoIsItsConnection) {
   for (uint32_t i = 0; i < ReturningCalls::kReturnsMin; ++i) error_of(open_watch(go_));
   open_watch(go_);
   EXPECT_TRUE(backend.next<V3WatchMessage>());
+  EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText) << "a stalled member cannot answer";
+  backend.service = ServiceState{Freshness::kBehind, /*sends_away=*/true};
   client_->call(kPutPath, put(), {go_.front(), {"grpc-timeout", "60S"}});
   EXPECT_TRUE(backend.next<V3Write>());
 }
