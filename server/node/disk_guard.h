@@ -60,6 +60,10 @@ class DiskGuard final : public DiskRoom {
   [[nodiscard]] bool is_waiting() const {
     return wait_ && replica_.now - wait_->since >= election_timeouts(2);
   }
+  /// How long this follower has refused the leader's data, or 0.
+  [[nodiscard]] Duration time_without_room() const {
+    return wait_ ? replica_.now - wait_->since : Duration();
+  }
 
  private:
   struct Wait {

@@ -24,6 +24,7 @@ FreshnessTracker::Facts freshness_facts(const Replica& replica, const Requests& 
           .has_data = !lacks_data,
           .is_registered = is_registered,
           .waits_for_room = disk.is_waiting(),
+          .time_without_room = disk.time_without_room(),
           .may_others_serve = !holds_clients && (lacks_data || (!is_founding && !is_only_voter)),
           .do_most_lag = 2 * lagging > std::ssize(voters)};
 }

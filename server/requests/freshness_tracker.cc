@@ -37,7 +37,8 @@ void FreshnessTracker::update(const Facts& facts, Instant now) {
   const Freshness freshness = judge(facts, now);
   bool sends_away = freshness != Freshness::kCurrent && facts.may_others_serve;
   // A restart takes less than an election.
-  if (freshness == Freshness::kStarting && lag_ < lag_limit_) sends_away = false;
+  if (freshness == Freshness::kStarting && lag_ < lag_limit_ && facts.time_without_room < kShortLag)
+    sends_away = false;
   if (freshness == Freshness::kBehind && facts.do_most_lag) sends_away = false;
   if (freshness == Freshness::kNoRoom && RALLY_SERVER_BUG(kFullMemberKeepsClients)) sends_away = false;
   state_ = {freshness, sends_away, facts.has_leader};
@@ -47,6 +48,8 @@ Freshness FreshnessTracker::judge(const Facts& facts, Instant now) const {
   if (facts.waits_for_room) return Freshness::kNoRoom;
   if (!facts.has_data) return Freshness::kNoData;
   if (!facts.is_registered) return Freshness::kStarting;
+  // No election explains this lag, and a write that the member proposed now could only time out.
+  if (facts.time_without_room >= kShortLag) return Freshness::kStalled;
   const bool is_recovering = state_.freshness == Freshness::kNoContact
                                  ? lag_ >= kShortLag
                                  : is_lagging() && now - long_lag_at_ < kRecoveryTime;

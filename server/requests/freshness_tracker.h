@@ -38,6 +38,8 @@ class FreshnessTracker {
     bool has_data = true;
     bool is_registered = true;  ///< This process has applied its own registration.
     bool waits_for_room = false;
+    /// It refuses the leader's data from the start of this time, and so before waits_for_room is set.
+    Duration time_without_room;
     /// False for the only voter, and for founders before their first election.
     bool may_others_serve = true;
     /// True if most voters lag when this member does. Then the leader alone could not take all clients.

@@ -100,6 +100,18 @@ TEST_F(FreshnessTest, MissingDataOrRoomNeedsNoLag) {
   expect(Freshness::kNoRoom, true);
 }
 
+TEST_F(FreshnessTest, AMemberThatRefusesTheLeadersDataDoesNotWaitForAnElection) {
+  facts_.time_without_room = Duration::millis(490);
+  run(Duration::millis(10), Link::kStalled);
+  expect(Freshness::kCurrent, false);
+  facts_.time_without_room = Duration::millis(500);
+  run(Duration::millis(10), Link::kStalled);
+  expect(Freshness::kStalled, true);
+  facts_.is_registered = false;
+  run(Duration::millis(10), Link::kStalled);
+  expect(Freshness::kStarting, true);
+}
+
 TEST_F(FreshnessTest, AStartingMemberKeepsItsClientsForAnElection) {
   tracker_ = FreshnessTracker(Duration::seconds(1));
   facts_.is_registered = false;
