@@ -300,11 +300,13 @@ class Gate::GuardedRpc final : public RpcHandler {
     const Duration left = rpc_.time_left();
     const std::hash<std::string_view> hash;
     try_ = {.hash = hash(method_.path) ^ hash(message),
-            .patience = v3::patience_of_go_client(method_, left, state.freshness, gate_.request_timeout_),
+            .patience = v3::patience_of_go_client(method_, left, gate_.request_timeout_),
             .is_stream = is_watch()};
     if (left.us != 0) try_.deadline = now + left;
     calls->on_revision(v3::revision_named_in(method_, message));
     try_ = calls->on_arrival(try_, now);
+    if (state.freshness == Freshness::kNoData && !is_watch())
+      try_.hold = v3::hold_without_data(try_, left, state.has_leader);
     // A member that is only behind answers late, which is better than no answer. Any other would keep the
     // call for so long that the other members forget it.
     const bool answers_late = state.freshness == Freshness::kBehind;

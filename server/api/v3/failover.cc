@@ -9,6 +9,9 @@
 namespace rallypoint::server::v3 {
 namespace {
 
+/// The Go client gives a call up after so many tries.
+constexpr int64_t kGoTries = 100;
+
 template <class... Requests>
 bool takes_one_of(const RpcMethod& method) {
   return ((method.request == Requests::descriptor()) || ...);
@@ -58,19 +61,24 @@ bool is_refused(Failover client, const RpcMethod& method, std::string_view messa
          !is_serializable_read(method, message);
 }
 
-Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Freshness freshness,
-                               Duration request_timeout) {
+Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Duration request_timeout) {
   namespace etcd = etcdserverpb;
-  constexpr int64_t kTries = 100;
-  // A member without data lets no call wait. Release 0.4.0 refused each try after at most 250 ms.
-  if (constexpr Duration kLongest = Duration::millis(kTries * 250); freshness == Freshness::kNoData)
-    return time_left.us == 0 ? kLongest : std::min(time_left, kLongest);
   if (time_left.us != 0) return time_left;
   const bool is_repeated_after_timeout =
       method.path.starts_with("/etcdserverpb.Lease/") ||
       takes_one_of<etcd::RangeRequest, etcd::AlarmRequest, etcd::AuthUserListRequest,
                    etcd::AuthUserGetRequest, etcd::AuthRoleListRequest, etcd::AuthRoleGetRequest>(method);
-  return is_repeated_after_timeout ? Duration{kTries * request_timeout.us} : request_timeout;
+  return is_repeated_after_timeout ? Duration{kGoTries * request_timeout.us} : request_timeout;
+}
+
+Duration hold_without_data(const ReturningCalls::Try& call, Duration time_left, bool has_leader) {
+  // With one endpoint, a call waits for the data for most of its time. With more, it loses a hundredth of
+  // that.
+  const Duration pause =
+      std::clamp(Duration{time_left.us / kGoTries}, ReturningCalls::kShortestHold, Duration::millis(250));
+  // In an outage, the other members hold the call too, and quick refusals here would use up its tries.
+  const bool may_be_held_elsewhere = !has_leader && !call.has_no_other_member();
+  return may_be_held_elsewhere ? std::max(pause, call.hold) : pause;
 }
 
 int64_t revision_named_in(const RpcMethod& method, std::string_view message) {

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <string_view>
 
+#include "server/rpc/returning_calls.h"
 #include "server/rpc/rpc.h"
 
 namespace rallypoint::server::v3 {
@@ -32,8 +33,10 @@ bool is_refused(Failover client, const RpcMethod& method, std::string_view messa
 
 /// How long the Go client waits for a call that no member can answer, if none sends it away. A `time_left` of
 /// 0 means no deadline.
-Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Freshness freshness,
-                               Duration request_timeout);
+Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Duration request_timeout);
+
+/// How long a member without data keeps this try before it refuses it.
+Duration hold_without_data(const ReturningCalls::Try& call, Duration time_left, bool has_leader);
 
 /// The newest revision that a request to read or watch keys names, or 0.
 int64_t revision_named_in(const RpcMethod& method, std::string_view message);

@@ -221,18 +221,27 @@ TEST_F(FailoverTest, TheRevisionsOfALockShowThatAnotherMemberServes) {
 TEST_F(FailoverTest, TheTriesMustLastAsLongAsWithoutRefusals) {
   RpcTable methods;
   register_v3_services(methods, {});
-  const auto seconds = [&](std::string_view path, int64_t left, Freshness freshness) {
-    return v3::patience_of_go_client(*methods.find(path), Duration::seconds(left), freshness,
-                                     Duration::seconds(7))
-               .us /
+  const auto seconds = [&](std::string_view path, int64_t left) {
+    return v3::patience_of_go_client(*methods.find(path), Duration::seconds(left), Duration::seconds(7)).us /
            1'000'000;
   };
-  EXPECT_EQ(seconds(kPutPath, 0, Freshness::kNoContact), 7);
-  EXPECT_EQ(seconds(kRangePath, 0, Freshness::kNoContact), 700);
-  EXPECT_EQ(seconds("/etcdserverpb.Lease/LeaseGrant", 0, Freshness::kNoContact), 700);
-  EXPECT_EQ(seconds(kPutPath, 60, Freshness::kNoContact), 60);
-  EXPECT_EQ(seconds(kRangePath, 0, Freshness::kNoData), 25);
-  EXPECT_EQ(seconds(kRangePath, 60, Freshness::kNoData), 25);
+  EXPECT_EQ(seconds(kPutPath, 0), 7);
+  EXPECT_EQ(seconds(kRangePath, 0), 700);
+  EXPECT_EQ(seconds("/etcdserverpb.Lease/LeaseGrant", 0), 700);
+  EXPECT_EQ(seconds(kPutPath, 60), 60);
+}
+
+TEST_F(FailoverTest, AMemberWithoutDataHoldsATryForLongOnlyIfOthersMayHoldItToo) {
+  ReturningCalls::Try call{.refusals = 20, .hold = Duration::seconds(15)};
+  const auto millis = [&](int64_t seconds_left, bool has_leader) {
+    return v3::hold_without_data(call, Duration::seconds(seconds_left), has_leader).us / 1000;
+  };
+  EXPECT_EQ(millis(0, /*has_leader=*/false), 15'000);
+  EXPECT_EQ(millis(0, /*has_leader=*/true), 25);
+  EXPECT_EQ(millis(10, /*has_leader=*/true), 100);
+  EXPECT_EQ(millis(600, /*has_leader=*/true), 250);
+  call.returns = ReturningCalls::kReturnsMin;
+  EXPECT_EQ(millis(0, /*has_leader=*/false), 25) << "the only endpoint";
 }
 
 TEST_F(FailoverTest, AClientThatRequiresALeaderHearsThatThereIsNone) {
