@@ -115,14 +115,14 @@ add_custom_target(generated_headers)
 # The compiler needs up to 20 s for the headers of one source, so RALLY_UNITY compiles a library in a few large batches.
 # Therefore the private names of a library must differ, also from those in its other files.
 # This code is on no hot path, and its batches are compiled with ${quick}.
-set(RALLY_COLD_SOURCES "^(client/cli|server/(config|console|directory|doctor|founding|migration|passwords|recovery|startup))/"
-  "^server/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|directory_owner|mounts|private_files|systemd))[.]cc$"
-  "^server/tls/(certificate_checks|certificate_directory|certs_command|issuer|member_tls|revocation_watcher)[.]cc$"
+set(RALLY_COLD_SOURCES "^(client/cli|server/(common/config|clients/console|doctor|lifecycle/(directory|founding|migration|passwords|recovery|startup)))/"
+  "^server/[a-z]+/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|directory_owner|mounts|private_files|systemd))[.]cc$"
+  "^server/common/tls/(certificate_checks|certificate_directory|certs_command|issuer|member_tls|revocation_watcher)[.]cc$"
   "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")
 # These lie in the same folders, but run for each request, or for each row of a backup.
-set(RALLY_HOT_SOURCES "^server/(config/url|directory/crash_guard|recovery/restore_check)[.]cc$")
+set(RALLY_HOT_SOURCES "^server/[a-z]+/(config/url|directory/crash_guard|recovery/restore_check)[.]cc$")
 # These get a batch of their own, which limits the compiler's memory.
-set(RALLY_NETWORK_SOURCES "^server/(api|calls|client_port|rpc|tcpstore|tls|transport)/[a-z_0-9]+[.]cc$")
+set(RALLY_NETWORK_SOURCES "^server/(clients/(api|client_port|rpc)|coordination/(calls|transport)|common/tls)/[a-z_0-9]+[.]cc$")
 # protoc uses these names in each file. With another version of it, the messages are not batched.
 if(Protobuf_VERSION MATCHES "^3[.]21[.]")
   set(RALLY_PRIVATE_MESSAGE_NAMES schemas file_default_instances)
@@ -207,17 +207,17 @@ function(rally_library name)
 endfunction()
 
 # It runs before the C library has started, and must see no other code.
-set_source_files_properties(server/rpc/early_listen.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+set_source_files_properties(server/clients/rpc/early_listen.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
-set(RALLY_SERVER_BUG_SOURCES server/requests/requests.cc server/threads/log_loop.cc server/coordination/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/time_keeper.cc
-  server/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
+set(RALLY_SERVER_BUG_SOURCES server/node/requests/requests.cc server/common/threads/log_loop.cc server/training/calls/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/time_keeper.cc
+  server/node/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
   storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc
   rendezvous/run/run_agents.cc rendezvous/run/run_budget.cc rendezvous/run/run_newcomers.cc rendezvous/run/run_seating.cc
-  server/requests/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
-  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/node/write_cost.cc server/threads/snapshotter.cc server/requests/readiness.cc
-  server/requests/freshness_tracker.cc raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/founding/enrollment_founding.cc server/founding/enrollment.cc
-  server/startup/lifecycle.cc server/startup/request_handler.cc server/founding/self_check.cc)
+  server/training/calls/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
+  server/coordination/member_requests.cc server/node/snapshot_retry.cc server/state/write_cost.cc server/common/threads/snapshotter.cc server/node/requests/readiness.cc
+  server/node/requests/freshness_tracker.cc raft/following.cc raft/receipts.cc server/coordination/size_keeper.cc server/lifecycle/founding/enrollment_founding.cc server/lifecycle/founding/enrollment.cc
+  server/lifecycle/startup/lifecycle.cc server/lifecycle/startup/request_handler.cc server/lifecycle/founding/self_check.cc)
 
 rally_library(rally_base SOURCES raft/base/*.cc LINKS Boost::headers OpenSSL::SSL)
 rally_library(rally_raft SOURCES raft/*.cc PROTOS raft/raft.proto LINKS rally_base rally_protobuf)
@@ -238,11 +238,11 @@ if(RALLY_STATIC AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
 endif()
 rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
   rendezvous/diagnosis.proto rendezvous/drain.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
-rally_library(rally_state SOURCES server/state/*.cc PROTOS server/state/command.proto
+rally_library(rally_state SOURCES server/state/*.cc server/training/state/*.cc PROTOS server/state/command.proto
   LINKS rally_storage rally_rendezvous)
-# The v3 services and our own know the seams server/protocol/api.h and server/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
-set(seams server/rpc/rpc.cc server/rpc/returning_calls.cc server/rpc/client_table.cc server/config/url.cc server/protocol/v2_json.cc)
-rally_library(rally_api SOURCES server/api/v3/*.cc server/auth/*.cc ${seams} server/api/rally/*.cc
+# The v3 services and our own know the seams server/common/protocol/api.h and server/clients/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
+set(seams server/clients/rpc/rpc.cc server/clients/rpc/returning_calls.cc server/clients/rpc/client_table.cc server/common/config/url.cc server/common/protocol/v2_json.cc)
+rally_library(rally_api SOURCES server/clients/api/v3/*.cc server/clients/auth/*.cc ${seams} server/clients/api/cluster/*.cc
   LINKS rally_storage rally_rendezvous rally_crypt Boost::headers Boost::json OpenSSL::SSL)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)
 rally_library(rally_client SOURCES client/*.cc client/channel/*.cc client/lighthouse/*.cc client/sessions/*.cc client/store/*.cc
@@ -253,11 +253,12 @@ rally_forward_former_paths(${CMAKE_BINARY_DIR}/generated)
 rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
 target_compile_options(rally_light PRIVATE -O0)
 rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_storage rally_spdlog OpenSSL::SSL)
-include(server/console/bundle.cmake)
-rally_library(rally_server SOURCES server/api/*.cc server/calls/*.cc server/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
-  server/obs/*.cc server/requests/*.cc server/rpc/*.cc server/startup/*.cc server/system/*.cc server/tcpstore/*.cc server/threads/*.cc
-  server/directory/*.cc server/founding/*.cc server/migration/*.cc server/passwords/*.cc server/recovery/*.cc
-  server/backups/*.cc server/client_port/*.cc server/console/*.cc server/tls/*.cc server/transport/*.cc
+include(server/clients/console/bundle.cmake)
+rally_library(rally_server SOURCES server/clients/api/*.cc server/coordination/calls/*.cc server/common/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
+  server/common/obs/*.cc server/node/requests/*.cc server/clients/rpc/*.cc server/lifecycle/startup/*.cc server/common/system/*.cc server/training/tcpstore/*.cc server/common/threads/*.cc
+  server/lifecycle/directory/*.cc server/lifecycle/founding/*.cc server/lifecycle/migration/*.cc server/lifecycle/passwords/*.cc server/lifecycle/recovery/*.cc
+  server/lifecycle/backups/*.cc server/clients/client_port/*.cc server/clients/console/*.cc server/common/tls/*.cc server/coordination/transport/*.cc
+  server/lifecycle/member/*.cc server/training/api/*.cc server/training/calls/*.cc server/training/monitoring/*.cc
   WITHOUT ${seams}
   PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto
   LINKS rally_console_files rally_net rally_yaml rally_api rally_state rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
@@ -307,7 +308,7 @@ endif()
 if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   set(build_info ${CMAKE_BINARY_DIR}/generated/build_info.cc)
   add_custom_target(build_info BYPRODUCTS ${build_info} COMMENT "Reading the commit" VERBATIM
-    COMMAND ${CMAKE_COMMAND} -DSOURCE=${CMAKE_SOURCE_DIR} -DOUTPUT=${build_info} -P ${CMAKE_SOURCE_DIR}/server/system/build_info.cmake)
+    COMMAND ${CMAKE_COMMAND} -DSOURCE=${CMAKE_SOURCE_DIR} -DOUTPUT=${build_info} -P ${CMAKE_SOURCE_DIR}/server/common/system/build_info.cmake)
   add_executable(rallypoint server/main.cc ${build_info})
   if(RALLY_UNITY AND NOT RALLY_SANITIZE)
     # The linker keeps the first copy of each inline function and template. So all optimized code comes before the cold
@@ -323,7 +324,7 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   if(RALLY_STATIC AND NOT RALLY_SANITIZE)
     rally_link_statically(rallypoint)
     if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
-      target_link_options(rallypoint PRIVATE -Wl,-e,rallypoint_entry)  # server/rpc/early_listen.h
+      target_link_options(rallypoint PRIVATE -Wl,-e,rallypoint_entry)  # server/clients/rpc/early_listen.h
     endif()
   endif()
   if(NOT RALLY_SANITIZE)

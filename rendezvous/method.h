@@ -21,8 +21,8 @@ enum class Handler : uint8_t {
   kJobStatus,   ///< JobStatusCall
   kQuotas,      ///< server/state/quotas.h
   kLighthouse,  ///< the leader, from its memory
-  kInspect,     ///< server/requests/inspect_reads.h
-  kOwn,         ///< its own handler in server/api/rally/handlers.h
+  kInspect,     ///< server/node/requests/inspect_reads.h
+  kOwn,         ///< its own handler in server/clients/api/cluster/handlers.h
 };
 
 /// What the caller needs. The first four are about runs, and a run token may have them.
@@ -58,7 +58,7 @@ enum class Answered : uint8_t {
 enum class Demand : uint8_t {
   kNothing,    ///< It ends or deletes something, so it is never refused.
   kHistory,    ///< It may add a little, such as an event of its job.
-  kEstimated,  ///< It has a demand_of_write() in server/state/run_demand.cc.
+  kEstimated,  ///< It has a demand_of_write() in server/training/state/run_demand.cc.
 };
 
 /// What the answer counts as while it is kept for an idempotency key. Builds may word texts for people

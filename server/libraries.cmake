@@ -1,7 +1,7 @@
 # Finds the server's libraries, and makes a target rally_NAME for each. deploy/BUILDING.md states the supported versions.
 #
 # With RALLY_STATIC the product is one file, and a start does not wait for the dynamic loader, which took most of it
-# (server/rpc/early_listen.h). Debian's CMake packages name shared libraries, so the archives are listed here.
+# (server/clients/rpc/early_listen.h). Debian's CMake packages name shared libraries, so the archives are listed here.
 # Without RALLY_STATIC, the libraries' own CMake packages say what to link.
 find_library(path_of_rocksdb NAMES librocksdb.a)
 find_library(path_of_protobuf NAMES libprotobuf.a)

@@ -56,7 +56,7 @@ function(rally_tests name)
 endfunction()
 
 # Names of their neighbours hide names that these use, so they are compiled alone in any case.
-set_source_files_properties(server/api/v2_parse_test.cc server/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+set_source_files_properties(server/clients/api/v2_parse_test.cc server/clients/api/v3/json_test.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 if(RALLY_FUZZ)
   file(GLOB fuzz_sources CONFIGURE_DEPENDS fuzz/*.cc)
@@ -68,21 +68,22 @@ endif()
 
 rally_tests(raft_test SOURCES raft/*_test.cc raft/support/*.cc raft/base/*_test.cc tidy_test.cc LINKS rally_raft)
 # The v2 parser and encoder are pure, so they are tested with the tree and not with the whole server.
-rally_tests(storage_test SOURCES storage/*/*_test.cc server/protocol/*_test.cc server/api/v2_parse_test.cc
-  ${CMAKE_SOURCE_DIR}/server/protocol/v2_json.cc ${CMAKE_SOURCE_DIR}/server/api/v2_parse.cc
+rally_tests(storage_test SOURCES storage/*/*_test.cc server/common/protocol/*_test.cc server/clients/api/v2_parse_test.cc
+  ${CMAKE_SOURCE_DIR}/server/common/protocol/v2_json.cc ${CMAKE_SOURCE_DIR}/server/clients/api/v2_parse.cc
   WITHOUT "/tests/storage/(auth|backup|lease)/" LINKS rally_storage)
 # It replaces operator new, which would hide faults of other tests from the sanitizers.
 rally_tests(lease_test SOURCES storage/lease/*_test.cc LINKS rally_storage)
 rally_tests(rendezvous_test SOURCES rendezvous/*_test.cc rendezvous/*/*_test.cc sim/seeds.cc LINKS rally_rendezvous rally_storage)
-rally_tests(state_test SOURCES server/state/*_test.cc server/requests/*_test.cc storage/auth/*_test.cc storage/backup/*_test.cc
-  server/*_test.cc server/doctor/*_test.cc server/obs/*_test.cc LINKS rally_server)
+rally_tests(state_test SOURCES server/state/*_test.cc server/node/requests/*_test.cc storage/auth/*_test.cc storage/backup/*_test.cc
+  server/*_test.cc server/doctor/*_test.cc server/common/obs/*_test.cc server/training/state/*_test.cc
+  server/training/monitoring/*_test.cc LINKS rally_server)
 # Fixtures of the server's tests, which those of the client use as well.
 add_library(test_server STATIC support/fake_backend.cc support/http_server_fixture.cc support/http2_fixture.cc support/raw_client.cc support/raw_h2_client.cc)
 target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
 set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
 target_compile_options(test_server PRIVATE ${quick})
-rally_tests(server_test SOURCES server/*/*_test.cc server/api/v3/*_test.cc sim/node/table_engine.cc
-  WITHOUT "/tests/server/(doctor|obs|protocol|requests|state|api/v2_parse)" LINKS test_server)
+rally_tests(server_test SOURCES server/*/*_test.cc server/*/*/*_test.cc server/clients/api/v3/*_test.cc sim/node/table_engine.cc
+  WITHOUT "/tests/server/(doctor|state|common/(obs|protocol)|node/requests|training/(state|monitoring)|clients/api/v2_parse)" LINKS test_server)
 rally_tests(client_test SOURCES client/*_test.cc client/*/*_test.cc client/support/*.cc LINKS rally_cli test_server)
 
 # An agent of its own, for the process tests.

@@ -60,61 +60,61 @@ const std::vector<Arrow>& arrows() {
       {"server/state/",
        {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
         "storage/etcd_api/", "rendezvous/"}},
-      {"server/obs/", {"rendezvous/", "storage/auth/policy.h", "raft/base/"}},
-      {"server/system/", {"server/obs/logging.h", "storage/fs/", "raft/base/"}},
-      {"server/config/", {"server/system/", "storage/fs/etcd_marker_file.h", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
+      {"server/common/obs/", {"rendezvous/", "storage/auth/policy.h", "raft/base/"}},
+      {"server/common/system/", {"server/common/obs/logging.h", "storage/fs/", "raft/base/"}},
+      {"server/common/config/", {"server/common/system/", "storage/fs/etcd_marker_file.h", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
       // The types and formats that the protocols share with the node loop.
-      {"server/protocol/", {"server/obs/histogram.h", "server/state/v3_kinds.h", "storage/auth/",
+      {"server/common/protocol/", {"server/common/obs/histogram.h", "server/common/protocol/v3_kinds.h", "storage/auth/",
         "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/method.h", "raft/base/"}},
       // Threads and connections.
-      {"server/threads/", {"server/obs/", "server/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
+      {"server/common/threads/", {"server/common/obs/", "server/common/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
         "storage/backup/backup.h", "storage/wal/", "raft/"}},
-      {"server/tls/", {"server/config/options.h", "server/obs/logging.h", "storage/fs/", "client/net/", "raft/base/"}},
-      {"server/transport/", {"server/tls/", "server/threads/loop_executor.h", "server/obs/logging.h", "client/net/",
+      {"server/common/tls/", {"server/common/config/options.h", "server/common/obs/logging.h", "storage/fs/", "client/net/", "raft/base/"}},
+      {"server/coordination/transport/", {"server/common/tls/", "server/common/threads/loop_executor.h", "server/common/obs/logging.h", "client/net/",
         "raft/"}},
-      {"server/rpc/", {"server/protocol/", "storage/auth/caller.h", "server/tls/", "server/obs/", "server/config/options.h",
-        "server/threads/background_pacer.h", "server/threads/mailbox.h", "server/threads/loop_executor.h", "client/net/", "raft/base/"}},
+      {"server/clients/rpc/", {"server/common/protocol/", "storage/auth/caller.h", "server/common/tls/", "server/common/obs/", "server/common/config/options.h",
+        "server/common/threads/background_pacer.h", "server/common/threads/mailbox.h", "server/common/threads/loop_executor.h", "client/net/", "raft/base/"}},
       // The protocols of clients. They know neither Raft nor the state.
-      {"server/auth/", {"server/protocol/", "server/rpc/requester.h", "storage/auth/",
+      {"server/clients/auth/", {"server/common/protocol/", "server/clients/rpc/requester.h", "storage/auth/",
         "raft/base/"}},
-      {"server/api/", {"server/protocol/", "server/threads/background_pacer.h", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
-        "server/system/descriptors.h", "server/state/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
+      {"server/clients/api/", {"server/common/protocol/", "server/common/threads/background_pacer.h", "server/clients/auth/", "server/clients/rpc/", "server/common/obs/", "server/common/config/options.h",
+        "server/common/system/descriptors.h", "server/common/protocol/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "rendezvous/", "raft/base/"}},
-      {"server/console/", {"server/rpc/router.h"}},
-      {"server/client_port/", {"server/protocol/", "server/rpc/", "server/console/pages.h", "server/api/", "server/auth/", "server/tls/", "server/obs/",
-        "server/config/options.h", "server/threads/loop_executor.h", "server/system/cores.h", "client/net/", "raft/base/"}},
-      {"server/tcpstore/", {"server/protocol/", "server/client_port/", "server/api/", "server/auth/", "server/rpc/", "server/obs/", "server/config/options.h",
+      {"server/clients/console/", {"server/clients/rpc/router.h"}},
+      {"server/clients/client_port/", {"server/common/protocol/", "server/clients/rpc/", "server/clients/console/pages.h", "server/clients/api/", "server/clients/auth/", "server/common/tls/", "server/common/obs/",
+        "server/common/config/options.h", "server/common/threads/loop_executor.h", "server/common/system/cores.h", "client/net/", "raft/base/"}},
+      {"server/training/tcpstore/", {"server/common/protocol/", "server/clients/client_port/", "server/clients/api/", "server/clients/auth/", "server/clients/rpc/", "server/common/obs/", "server/common/config/options.h",
         "rendezvous/", "client/net/", "raft/base/"}},
-      {"server/doctor/", {"server/protocol/", "server/api/", "server/rpc/http_counters.h", "server/config/", "server/obs/", "server/system/",
-        "server/threads/mailbox.h", "server/tls/", "storage/auth/", "storage/fs/disk_budget.h", "storage/fs/etcd_marker_file.h", "rendezvous/doctor.", "raft/base/"}},
+      {"server/doctor/", {"server/common/protocol/", "server/clients/api/", "server/clients/rpc/http_counters.h", "server/common/config/", "server/common/obs/", "server/common/system/",
+        "server/common/threads/mailbox.h", "server/common/tls/", "storage/auth/", "storage/fs/disk_budget.h", "storage/fs/etcd_marker_file.h", "rendezvous/doctor.", "raft/base/"}},
       // The node loop and its parts.
-      {"server/calls/", {"server/protocol/", "server/state/", "raft/base/"}},
-      {"server/coordination/", {"server/calls/", "server/protocol/", "server/state/", "server/config/auto_compaction.h",
+      {"server/coordination/calls/", {"server/common/protocol/", "server/state/", "raft/base/"}},
+      {"server/coordination/", {"server/coordination/calls/", "server/common/protocol/", "server/state/", "server/common/config/auto_compaction.h",
         "storage/etcd_api/", "rendezvous/", "raft/"}},
-      {"server/requests/", {"raft/core.h", "server/coordination/", "server/calls/", "server/protocol/",
-        "server/state/", "server/obs/logging.h", "server/threads/snapshotter.h", "storage/auth/", "storage/etcd_api/",
+      {"server/node/requests/", {"raft/core.h", "server/coordination/", "server/coordination/calls/", "server/common/protocol/",
+        "server/state/", "server/common/obs/logging.h", "server/common/threads/snapshotter.h", "storage/auth/", "storage/etcd_api/",
         "storage/mvcc/", "storage/v2/", "storage/watch/", "rendezvous/", "raft/base/"}},
-      {"server/backups/", {"server/protocol/", "server/config/options.h", "server/obs/logging.h", "server/system/",
-        "server/threads/background_pacer.h", "storage/backup/backup.h", "storage/etcd_api/", "storage/fs/", "storage/snapshot/dump_file.h", "raft/base/"}},
+      {"server/lifecycle/backups/", {"server/common/protocol/", "server/common/config/options.h", "server/common/obs/logging.h", "server/common/system/",
+        "server/common/threads/background_pacer.h", "storage/backup/backup.h", "storage/etcd_api/", "storage/fs/", "storage/snapshot/dump_file.h", "raft/base/"}},
       // The data directory, and what happens to it before a node runs.
-      {"server/directory/", {"server/config/", "server/coordination/cluster_info.", "server/state/", "server/system/", "server/obs/logging.h",
-        "server/threads/snapshot_point.h", "storage/engine/", "storage/fs/", "storage/snapshot/", "storage/wal/", "raft/"}},
-      {"server/founding/", {"server/directory/", "server/config/", "server/coordination/cluster_info.", "server/protocol/api.h",
+      {"server/lifecycle/directory/", {"server/common/config/", "server/coordination/cluster_info.", "server/state/", "server/common/system/", "server/common/obs/logging.h",
+        "server/common/threads/snapshot_point.h", "storage/engine/", "storage/fs/", "storage/snapshot/", "storage/wal/", "raft/"}},
+      {"server/lifecycle/founding/", {"server/lifecycle/directory/", "server/common/config/", "server/coordination/cluster_info.", "server/common/protocol/api.h",
         "storage/fs/disk_budget.h", "storage/fs/disk_failure.h",
-        "server/tls/member_tls.h", "server/transport/cluster_query.h", "storage/etcd_files/etcd_hashes.h", "storage/snapshot/snapshot_file.h", "raft/"}},
-      {"server/migration/", {"server/directory/", "server/auth/crypto.h", "server/config/", "server/coordination/cluster_info.", "server/state/",
-        "server/system/", "server/obs/logging.h", "storage/", "raft/base/"}},
-      {"server/recovery/", {"server/migration/", "server/founding/", "server/directory/", "server/backups/backup_directory.h", "server/config/",
-        "server/coordination/cluster_info.", "server/state/", "server/system/", "server/obs/logging.h", "server/rpc/early_listen.h",
-        "server/threads/snapshot_point.h", "server/requests/readiness.h", "server/tls/member_tls.h", "storage/", "raft/"}},
-      {"server/passwords/", {"server/recovery/", "server/directory/", "server/api/audit_log.h", "server/auth/", "server/config/", "server/protocol/api.h",
-        "server/obs/logging.h", "storage/auth/", "storage/engine/", "storage/fs/", "raft/base/"}},
-      {"server/startup/", {"server/passwords/", "server/recovery/", "server/migration/", "server/founding/", "server/directory/", "server/auth/jwt.h",
-        "server/config/", "server/coordination/cluster_info.", "server/coordination/size_keeper.h", "server/system/", "server/obs/logging.h",
-        "server/tls/certificate_checks.h", "storage/fs/", "raft/base/"}},
-      {"server/node/", {"server/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "storage/mvcc/wire_fields.h",
-        "server/startup/", "server/passwords/stored_users.h", "server/recovery/", "server/founding/", "server/directory/", "server/requests/", "server/coordination/", "server/calls/", "server/auth/",
-        "server/protocol/", "server/transport/", "server/threads/", "server/config/", "server/system/", "server/obs/",
+        "server/common/tls/member_tls.h", "server/coordination/transport/cluster_query.h", "storage/etcd_files/etcd_hashes.h", "storage/snapshot/snapshot_file.h", "raft/"}},
+      {"server/lifecycle/migration/", {"server/lifecycle/directory/", "server/clients/auth/crypto.h", "server/common/config/", "server/coordination/cluster_info.", "server/state/",
+        "server/common/system/", "server/common/obs/logging.h", "storage/", "raft/base/"}},
+      {"server/lifecycle/recovery/", {"server/lifecycle/migration/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/lifecycle/backups/backup_directory.h", "server/common/config/",
+        "server/coordination/cluster_info.", "server/state/", "server/common/system/", "server/common/obs/logging.h", "server/clients/rpc/early_listen.h",
+        "server/common/threads/snapshot_point.h", "server/node/requests/readiness.h", "server/common/tls/member_tls.h", "storage/", "raft/"}},
+      {"server/lifecycle/passwords/", {"server/lifecycle/recovery/", "server/lifecycle/directory/", "server/clients/api/audit_log.h", "server/clients/auth/", "server/common/config/", "server/common/protocol/api.h",
+        "server/common/obs/logging.h", "storage/auth/", "storage/engine/", "storage/fs/", "raft/base/"}},
+      {"server/lifecycle/startup/", {"server/lifecycle/passwords/", "server/lifecycle/recovery/", "server/lifecycle/migration/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/clients/auth/jwt.h",
+        "server/common/config/", "server/coordination/cluster_info.", "server/coordination/size_keeper.h", "server/common/system/", "server/common/obs/logging.h",
+        "server/common/tls/certificate_checks.h", "storage/fs/", "raft/base/"}},
+      {"server/node/", {"server/lifecycle/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "storage/mvcc/wire_fields.h",
+        "server/lifecycle/startup/", "server/lifecycle/passwords/stored_users.h", "server/lifecycle/recovery/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/node/requests/", "server/coordination/", "server/coordination/calls/", "server/clients/auth/",
+        "server/common/protocol/", "server/coordination/transport/", "server/common/threads/", "server/common/config/", "server/common/system/", "server/common/obs/",
         "server/state/", "storage/auth/", "storage/engine/engine.h", "storage/engine/rocks_engine.h", "storage/engine/rocks_version.h",
         "storage/fs/disk_budget.h", "storage/v2/v2_node.h", "rendezvous/", "raft/"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
@@ -125,19 +125,19 @@ const std::vector<Arrow>& arrows() {
 /// Folders and files that promise to be pure: same input, same output, whatever the machine does.
 const std::vector<std::string_view> kPure = {
     "raft/",           "storage/v2/",   "storage/mvcc/",         "storage/lease/",         "storage/watch/",
-    "storage/auth/",   "rendezvous/",   "server/state/",         "server/calls/",          "server/coordination/",
+    "storage/auth/",   "rendezvous/",   "server/state/",         "server/coordination/calls/",          "server/coordination/",
     "server/doctor/examinations.", "server/doctor/findings.", "server/doctor/cluster_checks.", "server/doctor/member_checks.",
     "server/doctor/observations.",
-    "server/obs/series_store.", "server/obs/time_track.", "server/obs/job_metrics.",
-    "server/founding/enrollment", "server/founding/backup_choice.", "server/recovery/recovery_agreement.", "server/founding/self_check.", "server/founding/survey.",
-    "server/requests/", "client/sessions/rendezvous_session.", "client/sessions/watch_session.", "client/sessions/lease_session.", "client/kv.", "client/txn.", "tests/support/memory_engine.", "storage/fs/memory_file_system.",
+    "server/training/monitoring/series_store.", "server/training/monitoring/time_track.", "server/training/monitoring/job_metrics.",
+    "server/lifecycle/founding/enrollment", "server/lifecycle/founding/backup_choice.", "server/lifecycle/recovery/recovery_agreement.", "server/lifecycle/founding/self_check.", "server/lifecycle/founding/survey.",
+    "server/node/requests/", "client/sessions/rendezvous_session.", "client/sessions/watch_session.", "client/sessions/lease_session.", "client/kv.", "client/txn.", "tests/support/memory_engine.", "storage/fs/memory_file_system.",
 };
 /// The exceptions within those folders.
 const std::vector<std::string_view> kNotPure = {
     "raft/base/check.cc",                  // prints a message before it aborts
-    "server/requests/job_log.cc",          // logs the events of jobs
-    "server/requests/published_policy.h",  // shares the policy with the net loops
-    "server/requests/store_replies.cc",    // logs refused requests
+    "server/training/calls/job_log.cc",          // logs the events of jobs
+    "server/node/requests/published_policy.h",  // shares the policy with the net loops
+    "server/training/calls/store_replies.cc",    // logs refused requests
 };
 /// Of these a pure unit has no use.
 const std::vector<std::string_view> kImpure = {
@@ -311,12 +311,12 @@ TEST(TidyRules, SeeAForbiddenArrow) {
   EXPECT_FALSE(may_include("raft/core.cc", "storage/wal/wal.h"));
   EXPECT_FALSE(may_include("storage/v2/v2_tree.cc", "storage/engine/rocks_engine.h"));
   EXPECT_FALSE(may_include("storage/lease/lessor.cc", "storage/mvcc/keyspace.h"));
-  EXPECT_FALSE(may_include("server/api/v3/kv.cc", "raft/core.h"));
-  EXPECT_FALSE(may_include("server/api/v3/kv.cc", "storage/mvcc/keyspace.h"));
-  EXPECT_FALSE(may_include("server/transport/loop.cc", "server/node/node.h"));
-  EXPECT_FALSE(may_include("server/node/node.cc", "client/client.h"));
-  EXPECT_FALSE(may_include("server/node/node.cc", "tests/server/state/support.h"));
-  EXPECT_FALSE(may_include("client/client.cc", "server/config/options.h"));
+  EXPECT_FALSE(may_include("server/clients/api/v3/kv.cc", "raft/core.h"));
+  EXPECT_FALSE(may_include("server/clients/api/v3/kv.cc", "storage/mvcc/keyspace.h"));
+  EXPECT_FALSE(may_include("server/coordination/transport/loop.cc", "server/lifecycle/member/node.h"));
+  EXPECT_FALSE(may_include("server/lifecycle/member/node.cc", "client/client.h"));
+  EXPECT_FALSE(may_include("server/lifecycle/member/node.cc", "tests/server/state/support.h"));
+  EXPECT_FALSE(may_include("client/client.cc", "server/common/config/options.h"));
   EXPECT_FALSE(may_include("unheard_of/unit.cc", "unheard_of/unit.h"));
   EXPECT_TRUE(may_include("tests/sim/node.cc", "server/node/node_loop.h"));
 }
@@ -325,9 +325,9 @@ TEST(TidyRules, CannotAllowACycle) {
   const std::vector<Arrow> cyclic = {{"low/", {"high/"}}, {"high/", {"low/"}}};
   EXPECT_TRUE(may_include("high/a.cc", "low/b.h", cyclic));
   EXPECT_FALSE(may_include("low/b.cc", "high/a.h", cyclic));
-  EXPECT_FALSE(may_include("server/config/options.h", "server/coordination/auto_compactor.h"));
-  EXPECT_FALSE(may_include("server/coordination/agent_liveness.cc", "server/requests/requests.h"));
-  EXPECT_FALSE(may_include("server/loose_file.cc", "server/protocol/api.h"));
+  EXPECT_FALSE(may_include("server/common/config/options.h", "server/coordination/auto_compactor.h"));
+  EXPECT_FALSE(may_include("server/training/calls/agent_liveness.cc", "server/node/requests/requests.h"));
+  EXPECT_FALSE(may_include("server/loose_file.cc", "server/common/protocol/api.h"));
 }
 
 TEST(TidyRules, MakeEachFolderOneLayer) {
@@ -339,7 +339,7 @@ TEST(TidyRules, SeeWhatIsNotPure) {
   EXPECT_THAT(check_source("raft/log.cc", {"auto now = std::chrono::steady_clock::now();"}), ElementsAre(HasSubstr("raft/log.cc:1: steady_clock in a unit")));
   EXPECT_THAT(check_source("raft/log.cc", {"// no std::thread here"}), IsEmpty()) << "a comment may speak of it";
   EXPECT_THAT(check_source("storage/wal/wal.cc", {"std::random_device device;"}), ElementsAre(HasSubstr("come in through parameters")));
-  EXPECT_THAT(check_source("server/node/node.cc", {"std::random_device device;"}), IsEmpty());
+  EXPECT_THAT(check_source("server/lifecycle/member/node.cc", {"std::random_device device;"}), IsEmpty());
 }
 
 TEST(TidyRules, SeeUntidyFiles) {

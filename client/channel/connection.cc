@@ -41,7 +41,7 @@ std::string timeout_field_value(Duration timeout) {
   return std::to_string(std::min<int64_t>((timeout.us - 1) / 1000 + 1, 99'999'999)) + "m";
 }
 
-/// Returns the reason of a member that is at its limit of connections (server/client_port/http_server.cc), or an empty text.
+/// Returns the reason of a member that is at its limit of connections (server/clients/client_port/http_server.cc), or an empty text.
 std::string refusal_in(std::string_view answer) {
   constexpr std::string_view kHeadEnd = "\r\n\r\n";
   constexpr size_t kRefusalBytesMax = 300;

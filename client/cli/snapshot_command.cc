@@ -1,4 +1,4 @@
-// snapshot save and status. (snapshot restore is the server's: server/recovery/restore.h.)
+// snapshot save and status. (snapshot restore is the server's: server/lifecycle/recovery/restore.h.)
 #include <fmt/format.h>
 #include <openssl/evp.h>
 #include <sys/stat.h>

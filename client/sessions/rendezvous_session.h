@@ -53,7 +53,7 @@ class RendezvousSession {
   static constexpr Duration kKeepalive = liveness::kPingInterval, kKeepaliveTimeout = liveness::kPingTimeout;
   /// tick() must come at least so often while is_member(): a longer gap counts as time in which anything may have happened.
   static constexpr Duration kTick = liveness::kAgentTick;
-  /// The server finds a silent connection dead after this, or half a second sooner (server/rpc/limits.h); a held call is not missed before.
+  /// The server finds a silent connection dead after this, or half a second sooner (server/clients/rpc/limits.h); a held call is not missed before.
   static constexpr Duration kServerPatience{liveness::kServerPingInterval.us + liveness::kServerPingTimeout.us};
 
   struct Settings {

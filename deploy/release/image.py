@@ -22,14 +22,14 @@ MEDIA_TYPE = "application/vnd.oci.image."
 ETCD_NAMES = ("etcd", "etcdctl", "etcdutl")
 TAG_LENGTH_MAX = 128
 
-# server/config/invocation.h says what the binary does under these names.
+# server/common/config/invocation.h says what the binary does under these names.
 LINKS = (
     *(f"{folder}/{name}" for folder in ("usr/local/bin", "opt/bitnami/etcd/bin") for name in ETCD_NAMES),
     *(f"opt/bitnami/scripts/etcd/{name}.sh" for name in ("entrypoint", "run", "healthcheck")),
     "bin/sh",
 )
 # Docker gives a new volume the owner and the mode of the image's folder. A `user:` without a group has the group 0.
-# server/config/image_volumes.cc knows this owner and mode.
+# server/common/config/image_volumes.cc knows this owner and mode.
 VOLUME_FOLDER = Folder(0o775, USER, group=0)
 VOLUME_FOLDERS = (
     *("bitnami", "bitnami/etcd", "bitnami/etcd/data"),

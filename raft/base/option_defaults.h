@@ -1,5 +1,5 @@
 // The defaults of those server options that lower layers also use as defaults of their own settings.
-// The rows in server/config/options_table.cc refer to them. All other defaults stand in those rows.
+// The rows in server/common/config/options_table.cc refer to them. All other defaults stand in those rows.
 #pragma once
 
 #include <cstdint>

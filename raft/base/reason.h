@@ -79,7 +79,7 @@
   ROW(kPeerCertificateOutOfDate, "PEER_CERTIFICATE_OUT_OF_DATE", "It has no leader, and a peer certificate is out of date.") \
   ROW(kRivalCluster, "RIVAL_CLUSTER", "Two clusters that were one both take writes.") \
   ROW(kDiskFull, "DISK_FULL", "Its disk is full.") \
-  /* States of a process that is in no cluster (server/startup/lifecycle.h). */ \
+  /* States of a process that is in no cluster (server/lifecycle/startup/lifecycle.h). */ \
   ROW(kWaitingEmpty, "WAITING_EMPTY", "Its data directory is empty.") \
   ROW(kWaitingRestored, "WAITING_RESTORED", "It has restored a backup.") \
   ROW(kWaitingWithEtcdData, "WAITING_WITH_ETCD_DATA", "It has data of etcd to import.") \

@@ -8,7 +8,7 @@
 //   3. If a candidate says shrink_only, the candidates outside of the last quorum are left out.
 // Unlike in torchft, a quorum is never empty.
 //
-// Pure: time is a parameter. It lives in the leader's memory (server/coordination/lighthouse_leader.h), and
+// Pure: time is a parameter. It lives in the leader's memory (server/training/calls/lighthouse_leader.h), and
 // rendezvous/lighthouse/lighthouse_book.h gives out the ids.
 #pragma once
 

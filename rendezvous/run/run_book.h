@@ -9,7 +9,7 @@
 //        "r!" run           empty; a recovery or a restore has made the run's tokens invalid
 // The calls of a node wait for "rm" run 0 node, the calls of observers for "rr" run.
 //
-// Only the leader knows which agents are alive (server/coordination/agent_liveness.h), so that living agents cost no log entries. It reports a dead
+// Only the leader knows which agents are alive (server/training/calls/agent_liveness.h), so that living agents cost no log entries. It reports a dead
 // agent as kLost.
 //
 // Pure; owned by the state machine.

@@ -10,7 +10,7 @@
 #include <optional>
 
 #include "raft/base/units.h"
-#include "server/config/auto_compaction.h"
+#include "server/common/config/auto_compaction.h"
 
 namespace rallypoint::server {
 

@@ -17,7 +17,7 @@
 
 #include "raft/core.h"
 #include "raft/membership.h"
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "server/coordination/cluster_info.pb.h"
 #include "server/state/state_machine.h"
 

@@ -6,7 +6,7 @@
 #include <set>
 
 #include "server/state/command.pb.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "storage/etcd_api/rpc.pb.h"
 
 namespace rallypoint::server {

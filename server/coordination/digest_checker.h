@@ -20,7 +20,7 @@
 #include "raft/base/bytes.h"
 #include "raft/base/units.h"
 #include "raft/membership.h"
-#include "server/calls/proposals.h"
+#include "server/coordination/calls/proposals.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {

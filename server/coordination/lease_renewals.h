@@ -17,9 +17,9 @@
 #include <vector>
 
 #include "raft/base/cluster_id.h"
-#include "server/calls/proposals.h"
-#include "server/calls/replies.h"
-#include "server/calls/waiting_calls.h"
+#include "server/coordination/calls/proposals.h"
+#include "server/coordination/calls/replies.h"
+#include "server/coordination/calls/waiting_calls.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {

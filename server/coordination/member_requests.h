@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "server/coordination/cluster_info.pb.h"
 
 namespace rallypoint::server {

@@ -1,6 +1,6 @@
 #include "server/coordination/renewal_relay.h"
 
-#include "server/protocol/errors.h"
+#include "server/common/protocol/errors.h"
 #include "storage/etcd_api/rpc.pb.h"
 
 namespace rallypoint::server {

@@ -13,8 +13,8 @@
 #include <utility>
 #include <vector>
 
-#include "server/calls/replies.h"
-#include "server/calls/waiting_calls.h"
+#include "server/coordination/calls/replies.h"
+#include "server/coordination/calls/waiting_calls.h"
 #include "server/coordination/cluster_info.pb.h"
 
 namespace rallypoint::server {

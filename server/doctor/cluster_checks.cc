@@ -12,7 +12,7 @@
 #include "raft/base/compat.h"
 #include "raft/base/known_texts.h"
 #include "server/doctor/check.h"
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server::doctor {

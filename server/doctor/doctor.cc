@@ -8,7 +8,7 @@
 #include "server/doctor/examinations.h"
 #include "server/doctor/own_report.h"
 
-#include "server/config/cluster_options.h"
+#include "server/common/config/cluster_options.h"
 
 namespace rallypoint::server {
 namespace {

@@ -13,11 +13,11 @@
 #include <mutex>
 #include <thread>
 
-#include "server/config/options.h"
-#include "server/protocol/api.h"
-#include "server/system/clock.h"
-#include "server/threads/mailbox.h"
-#include "server/tls/member_tls.h"
+#include "server/common/config/options.h"
+#include "server/common/protocol/api.h"
+#include "server/common/system/clock.h"
+#include "server/common/threads/mailbox.h"
+#include "server/common/tls/member_tls.h"
 
 namespace rallypoint::server {
 

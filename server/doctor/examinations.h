@@ -20,7 +20,7 @@
 
 #include "server/doctor/messages.pb.h"
 #include "server/doctor/observations.h"
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -8,7 +8,7 @@
 #include "raft/base/cluster_version.h"
 #include "raft/base/compat.h"
 #include "server/doctor/check.h"
-#include "server/protocol/memory_plan.h"
+#include "server/common/protocol/memory_plan.h"
 
 namespace rallypoint::server::doctor {
 namespace {

@@ -11,7 +11,7 @@
 #include <optional>
 
 #include "rendezvous/doctor.pb.h"
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

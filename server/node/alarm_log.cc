@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 #include "storage/etcd_api/rpc.pb.h"
 
 namespace rallypoint::server {

@@ -3,7 +3,7 @@
 
 #include <vector>
 
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -8,9 +8,9 @@
 #include "raft/base/yield.h"
 #include "server/coordination/cluster_info.h"
 #include "server/node/work_timer.h"
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 #include "server/state/entry.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "storage/mvcc/wire_fields.h"
 
 namespace rallypoint::server {

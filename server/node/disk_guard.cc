@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "server/node/room_wait.h"
-#include "server/obs/logging.h"
+#include "server/lifecycle/member/room_wait.h"
+#include "server/common/obs/logging.h"
 #include "server/state/command.pb.h"
 #include "storage/mvcc/key_index.h"
 

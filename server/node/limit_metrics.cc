@@ -2,7 +2,7 @@
 
 #include <optional>
 
-#include "server/obs/metrics_page.h"
+#include "server/common/obs/metrics_page.h"
 #include "server/state/limit_list.h"
 
 namespace rallypoint::server {

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "raft/message.h"
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

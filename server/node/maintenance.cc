@@ -3,9 +3,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 #include "server/state/command.pb.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "storage/mvcc/key_index.h"
 
 namespace rallypoint::server {

@@ -11,11 +11,11 @@
 
 #include "raft/core.h"
 #include "server/coordination/cluster_info.pb.h"
-#include "server/protocol/api.h"
-#include "server/requests/long_reads.h"
-#include "server/requests/snapshot_streams.h"
+#include "server/common/protocol/api.h"
+#include "server/node/requests/long_reads.h"
+#include "server/node/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"
-#include "server/threads/log_loop.h"
+#include "server/common/threads/log_loop.h"
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {

@@ -7,7 +7,7 @@
 #include "raft/base/yield.h"
 #include "server/node/freshness_facts.h"
 #include "server/node/work_timer.h"
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 
 namespace rallypoint::server {
 namespace {

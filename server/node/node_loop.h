@@ -25,7 +25,7 @@
 #include "server/node/load_meter.h"
 #include "server/node/log_compactor.h"
 #include "server/node/maintenance.h"
-#include "server/node/monitor.h"
+#include "server/training/monitoring/monitor.h"
 #include "server/node/peer_messages.h"
 #include "server/node/proposer.h"
 #include "server/node/replica.h"
@@ -33,8 +33,8 @@
 #include "server/node/tick_planner.h"
 #include "server/node/time_keeper.h"
 #include "server/node/view_publisher.h"
-#include "server/threads/mailbox.h"
-#include "server/threads/slice_pacer.h"
+#include "server/common/threads/mailbox.h"
+#include "server/common/threads/slice_pacer.h"
 
 namespace rallypoint::server {
 

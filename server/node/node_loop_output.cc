@@ -4,7 +4,7 @@
 #include <iterator>
 
 #include "server/node/node_loop.h"
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 
 namespace rallypoint::server {
 

@@ -48,7 +48,7 @@ void NodeLoop::on_yield() {
 /// They read the revision before the running write, which has only added later versions.
 void NodeLoop::serve_serializable_ranges(Instant now) {
   std::vector<Request> ranges;
-  // Net loops rely on batches being taken in order (server/rpc/submit_window.h).
+  // Net loops rely on batches being taken in order (server/clients/rpc/submit_window.h).
   bool has_earlier_batch = std::any_of(events_.begin(), events_.end(), [](const NodeEvent& event) {
     return std::holds_alternative<std::vector<Request>>(event);
   });

@@ -12,7 +12,7 @@
 #include "raft/core.h"
 #include "server/coordination/auto_compactor.h"
 #include "server/coordination/digest_checker.h"
-#include "server/requests/requests.h"
+#include "server/node/requests/requests.h"
 #include "server/state/state_machine.h"
 #include "storage/fs/disk_budget.h"
 

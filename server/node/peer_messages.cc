@@ -1,6 +1,6 @@
 #include "server/node/peer_messages.h"
 
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 
 namespace rallypoint::server {
 namespace {

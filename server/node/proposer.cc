@@ -4,7 +4,7 @@
 #include <iterator>
 #include <utility>
 
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 #include "server/state/command.pb.h"
 
 namespace rallypoint::server {

@@ -7,7 +7,7 @@
 
 #include "server/node/node_events.h"
 #include "server/node/node_settings.h"
-#include "server/system/clock.h"
+#include "server/common/system/clock.h"
 
 namespace rallypoint::server {
 

@@ -5,11 +5,11 @@
 
 #include "server/coordination/cluster_info.h"
 #include "server/node/alarm_log.h"
-#include "server/obs/logging.h"
-#include "server/passwords/stored_users.h"
-#include "server/protocol/errors.h"
+#include "server/common/obs/logging.h"
+#include "server/lifecycle/passwords/stored_users.h"
+#include "server/common/protocol/errors.h"
 #include "server/state/limit_list.h"
-#include "server/transport/transport.h"
+#include "server/coordination/transport/transport.h"
 
 namespace rallypoint::server {
 namespace {

@@ -25,7 +25,7 @@ class ViewPublisher {
   [[nodiscard]] ClusterView view() const;
   /// The answer to a query at the peer port, without what only the process around the loop knows.
   [[nodiscard]] pb::ClusterAnswer report() const;
-  /// True until this member is ready (server/requests/readiness.h).
+  /// True until this member is ready (server/node/requests/readiness.h).
   [[nodiscard]] bool is_catching_up() const { return is_catching_up_; }
   [[nodiscard]] ServiceState service_state() const { return service_; }
   /// Must be called when the membership or a registration has changed.

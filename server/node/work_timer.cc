@@ -5,7 +5,7 @@
 #include "raft/base/cluster_id.h"
 #include "rendezvous/dispatch.h"
 #include "server/state/command.pb.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "storage/etcd_api/rpc.pb.h"
 #include "storage/mvcc/wire_fields.h"
 

@@ -12,7 +12,7 @@
 
 #include "rendezvous/methods.h"
 #include "server/state/state_machine.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 
 namespace rallypoint::server {
 

@@ -1,6 +1,6 @@
 // ApplyGuard: hears which step of the log the state machine takes next, and may have it left out. A crash in
 // a step would otherwise happen again at every start, because every start applies the same entries
-// (server/directory/crash_guard.h).
+// (server/lifecycle/directory/crash_guard.h).
 #pragma once
 
 #include <cstdint>

@@ -5,7 +5,7 @@
 
 #include "raft/base/yield.h"
 #include "server/state/quotas.h"
-#include "server/state/rally_state.h"
+#include "server/training/state/rally_state.h"
 #include "storage/auth/policy.h"
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/keyspace.h"

@@ -8,7 +8,7 @@
 #include "raft/base/yield.h"
 #include "rendezvous/dispatch.h"
 #include "server/state/access_rules.h"
-#include "server/state/run_demand.h"
+#include "server/training/state/run_demand.h"
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/row.h"
 

@@ -11,7 +11,7 @@
 #include "server/state/rows.h"
 #include "server/state/space_rules.h"
 #include "server/state/state_check.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "server/state/v2_command.h"
 
 namespace rallypoint::server {

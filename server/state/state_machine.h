@@ -20,7 +20,7 @@
 #include "server/state/apply_guard.h"
 #include "server/state/entry.h"
 #include "server/state/quotas.h"
-#include "server/state/rally_state.h"
+#include "server/training/state/rally_state.h"
 #include "server/state/sessions.h"
 #include "server/state/v3_state.h"
 #include "storage/auth/auth_store.h"

@@ -1,7 +1,7 @@
 #include "server/state/v3_state.h"
 
 #include "raft/base/server_bug.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "server/state/rows.h"
 #include "server/state/space_rules.h"
 

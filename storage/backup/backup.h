@@ -22,7 +22,7 @@ namespace rallypoint::storage {
 enum class BackupFormat : uint8_t {
   kDump,         ///< Rallypoint saved it below cluster version 5.
   kDatabase,     ///< Rallypoint saved it in etcd's format.
-  kSavedByEtcd,  ///< It must be imported (server/migration/etcd_import.h). It may lack the SHA-256.
+  kSavedByEtcd,  ///< It must be imported (server/lifecycle/migration/etcd_import.h). It may lack the SHA-256.
 };
 
 struct BackupHead {
@@ -65,7 +65,7 @@ Result<BackupInfo> verify_backup(FileSystem& file_system, const std::string& pat
                                  const std::function<bool()>& is_cancelled = nullptr);
 
 /// Does what verify_backup() does, and decodes the state. Only that makes a backup verified. It needs the
-/// state machine, so server/recovery/restore_check.h has the function, and lower layers get it as an
+/// state machine, so server/lifecycle/recovery/restore_check.h has the function, and lower layers get it as an
 /// argument.
 using BackupCheck = Result<BackupInfo> (*)(FileSystem& file_system, const std::string& path,
                                            const std::function<bool()>& is_cancelled);

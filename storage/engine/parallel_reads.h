@@ -1,5 +1,5 @@
 // ParallelReads lets pure code have many reads of the engine in flight. A thread that has helpers installs
-// them (server/threads/read_workers.h). On any other thread, and so in the simulation, the reads run in
+// them (server/common/threads/read_workers.h). On any other thread, and so in the simulation, the reads run in
 // order.
 #pragma once
 

@@ -12,7 +12,7 @@
 //                                    rename: from here on the new state counts
 //   4. remove(old path)              once the old engine is closed
 // A crash before 2 leaves the old state with its log. A crash between 2 and 3 leaves a log that begins behind the state: then the
-// next start does step 3 (server/directory/bootstrap.cc); what was half loaded is removed by open().
+// next start does step 3 (server/lifecycle/directory/bootstrap.cc); what was half loaded is removed by open().
 //
 // A snapshot of engine files is not loaded. Step 3 replaces CURRENT_STATE first, and then renames the snapshot's folder. After a crash
 // between these two, open() renames it.

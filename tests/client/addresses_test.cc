@@ -2,8 +2,8 @@
 #include <gmock/gmock.h>
 
 #include "client/endpoint.h"
-#include "server/config/options.h"
-#include "server/transport/address.h"
+#include "server/common/config/options.h"
+#include "server/coordination/transport/address.h"
 
 namespace rallypoint {
 namespace {

@@ -1,4 +1,4 @@
-"""Compares the console's schemas (server/console/web/api/wire.ts) with the descriptors of the protos.
+"""Compares the console's schemas (server/clients/console/web/api/wire.ts) with the descriptors of the protos.
 
 The path of each call of the gateway selects an RPC. The call's decoder is compared with that RPC's response, and the
 fields at the top of its request with the RPC's request. A schema that no call reaches is a difference too, and so is

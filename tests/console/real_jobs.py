@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Jobs of plain_training.py under torchrun. As a program, it writes the README's pictures into server/console/."""
+"""Jobs of plain_training.py under torchrun. As a program, it writes the README's pictures into server/clients/console/."""
 
 import io
 import itertools
@@ -81,7 +81,7 @@ def write_screenshots(address: str, job: str) -> None:
             browser.wait_refreshes(0)
             picture = Image.open(io.BytesIO(browser.driver.get_screenshot_as_png())).convert("RGB")
             small = picture.quantize(256, Image.Quantize.MAXCOVERAGE, kmeans=1, dither=Image.Dither.NONE)
-            small.save(REPOSITORY / "server/console" / f"job-{scheme}.png", optimize=True)
+            small.save(REPOSITORY / "server/clients/console" / f"job-{scheme}.png", optimize=True)
     finally:
         browser.driver.quit()
 

@@ -4,7 +4,7 @@ import pytest
 from cluster import REPOSITORY
 from console_schemas import Comparison
 
-WEB = REPOSITORY / "server/console/web"
+WEB = REPOSITORY / "server/clients/console/web"
 
 
 @pytest.fixture

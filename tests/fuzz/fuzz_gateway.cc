@@ -8,11 +8,11 @@
 #include <string_view>
 
 #include "raft/base/check.h"
-#include "server/api/rally/services.h"
-#include "server/api/v3/gateway.h"
-#include "server/api/v3/services.h"
+#include "server/clients/api/cluster/services.h"
+#include "server/clients/api/v3/gateway.h"
+#include "server/clients/api/v3/services.h"
 #include "tests/fuzz/targets.h"
-#include "tests/server/api/v3/fake_responder.h"
+#include "tests/server/clients/api/v3/fake_responder.h"
 
 namespace rallypoint::fuzz::gateway_target {
 

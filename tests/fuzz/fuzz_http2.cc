@@ -7,8 +7,8 @@
 #include <optional>
 
 #include "raft/base/check.h"
-#include "server/api/v3/services.h"
-#include "server/rpc/grpc_core.h"
+#include "server/clients/api/v3/services.h"
+#include "server/clients/rpc/grpc_core.h"
 #include "tests/fuzz/choose.h"
 #include "tests/fuzz/targets.h"
 

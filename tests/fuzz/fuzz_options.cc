@@ -4,13 +4,13 @@
 #include <netdb.h>
 
 #include "client/cli/options.h"
-#include "server/config/cluster_options.h"
-#include "server/config/config_file.h"
-#include "server/config/options.h"
-#include "server/passwords/password_files.h"
-#include "server/system/cores.h"
-#include "server/system/memory.h"
-#include "server/system/mounts.h"
+#include "server/common/config/cluster_options.h"
+#include "server/common/config/config_file.h"
+#include "server/common/config/options.h"
+#include "server/lifecycle/passwords/password_files.h"
+#include "server/common/system/cores.h"
+#include "server/common/system/memory.h"
+#include "server/common/system/mounts.h"
 #include "tests/fuzz/parsers.h"
 #include "tests/fuzz/targets.h"
 

@@ -5,10 +5,10 @@
 #include <boost/asio/local/stream_protocol.hpp>
 
 #include "client/lighthouse/grpc_listener.h"
-#include "server/client_port/http_server.h"
-#include "server/obs/logging.h"
-#include "server/rpc/http_counters.h"
-#include "server/threads/loop_executor.h"
+#include "server/clients/client_port/http_server.h"
+#include "server/common/obs/logging.h"
+#include "server/clients/rpc/http_counters.h"
+#include "server/common/threads/loop_executor.h"
 #include "tests/fuzz/parsers.h"
 #include "tests/fuzz/targets.h"
 

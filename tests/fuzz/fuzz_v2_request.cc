@@ -7,7 +7,7 @@
 #include <tuple>
 
 #include "raft/base/check.h"
-#include "server/api/v2_parse.h"
+#include "server/clients/api/v2_parse.h"
 #include "storage/v2/v2_tree.h"
 #include "tests/fuzz/targets.h"
 

@@ -6,9 +6,9 @@
 #include <map>
 
 #include "raft/base/check.h"
-#include "server/api/rally/services.h"
-#include "server/api/v3/services.h"
-#include "server/requests/requests.h"
+#include "server/clients/api/cluster/services.h"
+#include "server/clients/api/v3/services.h"
+#include "server/node/requests/requests.h"
 #include "server/state/command.pb.h"
 #include "tests/fuzz/targets.h"
 #include "tests/support/memory_engine.h"

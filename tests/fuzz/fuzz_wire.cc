@@ -10,8 +10,8 @@
 #include "raft/membership.h"
 #include "raft/wire.h"
 #include "server/state/entry.h"
-#include "server/transport/frame.h"
-#include "server/transport/frame_reader.h"
+#include "server/coordination/transport/frame.h"
+#include "server/coordination/transport/frame_reader.h"
 #include "tests/fuzz/parsers.h"
 #include "tests/fuzz/targets.h"
 

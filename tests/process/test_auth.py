@@ -161,7 +161,7 @@ def test_failed_logins_delay_their_user_and_address(make_cluster: Any) -> None:
     for guess in range(4):
         began = time.monotonic()
         assert error_of(root, "Auth/Authenticate", {"name": "team", "password": str(guess)}) == BAD_PASSWORD
-    # The remembered password waits too. tests/server/auth/password_queue_test.cc shows that nobody else does.
+    # The remembered password waits too. tests/server/clients/auth/password_queue_test.cc shows that nobody else does.
     assert try_token(node, basic("team", "team-password")) == ""
     assert time.monotonic() - began > 0.45
 

@@ -121,7 +121,7 @@ def test_the_matrix_has_every_rpc_and_route(make_cluster: Any) -> None:
     assert served == set(methods()) == {request.name for request in REQUESTS if " " not in request.name}
     only_grpc = {"KV/RangeStream", "Health/Check", "Health/Watch", "ServerReflection/ServerReflectionInfo"}
     assert served - set(gateway_paths()) == only_grpc
-    routes = re.findall(r'router\.add\w*\("([^"]*)"', (REPOSITORY / "server/api/services.cc").read_text())
+    routes = re.findall(r'router\.add\w*\("([^"]*)"', (REPOSITORY / "server/clients/api/services.cc").read_text())
     paths = [request.name.split()[1] for request in REQUESTS if " " in request.name]
     assert len(routes) >= 13
     assert [route for route in routes if not any(f"{path}/".startswith(f"{route}/") for path in paths)] == []

@@ -1,4 +1,4 @@
-"""The rules of server/startup/lifecycle.h on real processes. Each advised command runs as its message gives it."""
+"""The rules of server/lifecycle/startup/lifecycle.h on real processes. Each advised command runs as its message gives it."""
 
 import pathlib
 import re

@@ -1,6 +1,6 @@
 """No member leaves out a committed step by itself, and `rallypoint leave-out` refuses to lose an applied write.
 
-No request is known to crash a member, so the tests write the note of a crash themselves. tests/server/directory/crash_guard_test.cc
+No request is known to crash a member, so the tests write the note of a crash themselves. tests/server/lifecycle/directory/crash_guard_test.cc
 has real crashes.
 """
 

@@ -1,4 +1,4 @@
-"""Real members save backups by themselves. tests/server/backups/backup_schedule_test.cc has the rules in detail."""
+"""Real members save backups by themselves. tests/server/lifecycle/backups/backup_schedule_test.cc has the rules in detail."""
 
 import re
 import shutil

@@ -10,9 +10,9 @@
 #include <set>
 #include <sstream>
 
-#include "server/api/rally/services.h"
+#include "server/clients/api/cluster/services.h"
 #include "server/state/access_rules.h"
-#include "server/state/run_demand.h"
+#include "server/training/state/run_demand.h"
 #include "tests/server/state/quota_support.h"
 #include "tests/support/request_variations.h"
 

@@ -2,9 +2,9 @@
 // the code that makes it. If a test here fails, restore the sentence.
 //
 // These sentences are pinned by tests that already reach their state:
-//   a restored member                     tests/server/founding/enrollment_test.cc
-//   "no progress for"                     tests/server/state/hang_inquiry_test.cc
-//   "its agent was stopped"               tests/server/state/healthy_job_test.cc
+//   a restored member                     tests/server/lifecycle/founding/enrollment_test.cc
+//   "no progress for"                     tests/server/training/state/hang_inquiry_test.cc
+//   "its agent was stopped"               tests/server/training/state/healthy_job_test.cc
 //   "database space exceeded" of a disk   tests/process/test_full_disks.py
 //   a retired member                      tests/process/test_disasters.py
 //   "too many connections"                tests/process/test_first_hour.py
@@ -13,12 +13,12 @@
 #include <gmock/gmock.h>
 
 #include "raft/base/known_texts.h"
-#include "server/directory/quarantine.h"
-#include "server/founding/hold.h"
-#include "server/founding/self_check.h"
+#include "server/lifecycle/directory/quarantine.h"
+#include "server/lifecycle/founding/hold.h"
+#include "server/lifecycle/founding/self_check.h"
 #include "server/node/view_publisher.h"
 #include "tests/rendezvous/store/store_support.h"
-#include "tests/server/state/rally_support.h"
+#include "tests/server/training/state/rally_support.h"
 
 namespace rallypoint::server::released_sentences {
 namespace {

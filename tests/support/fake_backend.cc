@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/api/health_pages.h"
+#include "server/clients/api/health_pages.h"
 
 namespace rallypoint::server {
 

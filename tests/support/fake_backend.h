@@ -10,7 +10,7 @@
 #include <mutex>
 #include <optional>
 
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -38,6 +38,6 @@ def grpc_message(message: bytes) -> bytes:
 
 
 def peer_frame(kind: int, body: bytes = b"") -> bytes:
-    """See server/transport/frame.h."""
+    """See server/coordination/transport/frame.h."""
     length, rest = struct.pack("<I", len(body)), struct.pack("<I", kind)
     return length + struct.pack("<I", crc32c(length + rest + body)) + rest + body

@@ -2,7 +2,7 @@
 
 #include <thread>
 
-#include "server/client_port/http_server.h"
+#include "server/clients/client_port/http_server.h"
 
 namespace rallypoint::server {
 

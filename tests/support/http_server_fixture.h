@@ -8,9 +8,9 @@
 #include <string>
 #include <string_view>
 
-#include "server/config/options.h"
-#include "server/rpc/http_counters.h"
-#include "server/rpc/limits.h"
+#include "server/common/config/options.h"
+#include "server/clients/rpc/http_counters.h"
+#include "server/clients/rpc/limits.h"
 #include "tests/support/fake_backend.h"
 #include "tests/support/raw_client.h"
 

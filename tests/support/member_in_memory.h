@@ -10,10 +10,10 @@
 #include <utility>
 #include <vector>
 
-#include "server/api/rally/services.h"
-#include "server/api/v3/services.h"
-#include "server/auth/authenticator.h"
-#include "server/obs/logging.h"
+#include "server/clients/api/cluster/services.h"
+#include "server/clients/api/v3/services.h"
+#include "server/clients/auth/authenticator.h"
+#include "server/common/obs/logging.h"
 #include "tests/support/node_loop_support.h"
 #include "tests/support/request_variations.h"
 

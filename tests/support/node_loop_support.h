@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "server/coordination/cluster_info.h"
-#include "server/node/local_member.h"
+#include "server/lifecycle/member/local_member.h"
 #include "storage/fs/memory_file_system.h"
 #include "tests/support/memory_engine.h"
 #include "tests/support/test_accounts.h"

@@ -12,9 +12,9 @@
 #include <vector>
 
 #include "rendezvous/store.pb.h"
-#include "server/client_port/http_server.h"
-#include "server/rpc/net_loop.h"
-#include "server/tcpstore/listen.h"
+#include "server/clients/client_port/http_server.h"
+#include "server/clients/rpc/net_loop.h"
+#include "server/training/tcpstore/listen.h"
 #include "storage/etcd_api/rpc.pb.h"
 #include "tests/support/node_loop_support.h"
 

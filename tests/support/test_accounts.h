@@ -4,7 +4,7 @@
 
 #include <map>
 
-#include "server/protocol/memory_account.h"
+#include "server/common/protocol/memory_account.h"
 
 namespace rallypoint::server {
 

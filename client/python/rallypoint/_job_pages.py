@@ -1,6 +1,6 @@
 """The HTTP port of a Server that is attached to a cluster: the job's figures for Prometheus, and its state as JSON.
 
-The series have the names and labels of the members' own (server/obs/job_metrics.cc), so the same queries work.
+The series have the names and labels of the members' own (server/training/monitoring/job_metrics.cc), so the same queries work.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def prometheus_page(job: Job | None) -> str:
         summary = _summary_of(job)
     except NotFound:  # The cluster has forgotten the job.
         return ""
-    # A terminal executes control characters. server/obs/metrics_page.h explains this rule.
+    # A terminal executes control characters. server/common/obs/metrics_page.h explains this rule.
     run = re.sub(r"[\x00-\x09\x0b-\x1f\x7f-\x9f]|\\(?=x)", lambda found: f"\\x{ord(found[0]):02x}", job.id)
     run = run.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
     lines = []

@@ -23,7 +23,7 @@ The [client libraries](../../client/README.md) call them for you, and add retrie
 ETCD_INTRODUCTION = """\
 These have the messages of etcd's v3 API, which are in [storage/etcd_api](../../storage/etcd_api).
 [The page about etcd](../ETCD.md) lists the differences. This sets the key `key` to `value`, and reads it:"""
-# The values of Rights in rendezvous/method.h, and of Permission in server/rpc/requester.h.
+# The values of Rights in rendezvous/method.h, and of Permission in server/clients/rpc/requester.h.
 ACCESS = {
     "kReadRun": "the right to read the job",
     "kWriteRun": "the right to read and write the job",
@@ -137,7 +137,7 @@ def walk_through(binary: str, rows: dict[str, Row]) -> list[str]:
 
 def etcd_blocks() -> list[str]:
     rows = []
-    for statement in read("server/api/v3/services.cc").split(";"):
+    for statement in read("server/clients/api/v3/services.cc").split(";"):
         paths = re.findall(r'"(/[\w./-]+)"', statement)
         access = [ACCESS[word] for word in re.findall(r"\bk\w+", statement) if word in ACCESS]
         json_paths = ", ".join(f"`/v3{path}`" for path in paths if "." not in path)

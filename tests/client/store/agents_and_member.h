@@ -6,8 +6,8 @@
 #include <optional>
 
 #include "client/store/store_caller.h"
-#include "server/client_port/http_server.h"
-#include "server/rpc/net_loop.h"
+#include "server/clients/client_port/http_server.h"
+#include "server/clients/rpc/net_loop.h"
 #include "tests/support/node_loop_support.h"
 
 namespace rallypoint::client {

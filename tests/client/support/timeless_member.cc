@@ -2,7 +2,7 @@
 
 #include <mutex>
 
-#include "server/client_port/http_server.h"
+#include "server/clients/client_port/http_server.h"
 #include "tests/support/node_loop_support.h"
 
 namespace rallypoint::client {

@@ -8,8 +8,8 @@
 #include <filesystem>
 #include <string>
 
-#include "server/client_port/http_server.h"
-#include "server/node/node.h"
+#include "server/clients/client_port/http_server.h"
+#include "server/lifecycle/member/node.h"
 #include "storage/engine/rocks_engine.h"
 #include "storage/fs/posix_file_system.h"
 

@@ -5,11 +5,11 @@
 #include <filesystem>
 #include <fstream>
 
-#include "server/config/options.h"
-#include "server/config/shareable_options.h"
-#include "server/obs/logging.h"
-#include "server/system/memory.h"
-#include "server/system/mounts.h"
+#include "server/common/config/options.h"
+#include "server/common/config/shareable_options.h"
+#include "server/common/obs/logging.h"
+#include "server/common/system/memory.h"
+#include "server/common/system/mounts.h"
 
 namespace rallypoint::server {
 namespace {

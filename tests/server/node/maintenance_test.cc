@@ -4,7 +4,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "server/node/engine_worker.h"
+#include "server/lifecycle/member/engine_worker.h"
 #include "tests/support/node_loop_support.h"
 
 namespace rallypoint::server {

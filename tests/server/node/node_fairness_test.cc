@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "rendezvous/store.pb.h"
-#include "server/protocol/v2_json.h"
-#include "server/requests/step_pause.h"
+#include "server/common/protocol/v2_json.h"
+#include "server/node/requests/step_pause.h"
 #include "tests/support/node_loop_support.h"
 
 namespace rallypoint::server {

@@ -6,7 +6,7 @@
 
 #include "raft/base/random.h"
 #include "rendezvous/dispatch.h"
-#include "server/node/write_cost.h"
+#include "server/state/write_cost.h"
 #include "storage/auth/auth_command.pb.h"
 #include "tests/server/state/support.h"
 #include "tests/storage/auth/auth_changes.h"

@@ -1,5 +1,5 @@
 // The estimates are compared with the rows that the state machine really writes.
-#include "server/node/write_cost.h"
+#include "server/state/write_cost.h"
 
 #include "tests/server/state/support.h"
 

@@ -2,7 +2,7 @@
 #include "raft/base/cluster_version.h"
 
 #include "rendezvous/rendezvous.pb.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "tests/server/state/support.h"
 
 namespace rallypoint::server {

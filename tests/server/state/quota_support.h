@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "rendezvous/quota.pb.h"
-#include "server/state/v3_kinds.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "tests/server/state/support.h"
 #include "tests/storage/auth/auth_changes.h"
 

@@ -3,7 +3,7 @@
 
 #include <functional>
 
-#include "tests/server/requests/requests_fixture.h"
+#include "tests/server/node/requests/requests_fixture.h"
 #include "tests/server/state/quota_support.h"
 
 namespace rallypoint::server::quota_test {

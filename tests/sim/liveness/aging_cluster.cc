@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 #include "tests/sim/liveness/heap_meter.h"
 
 namespace rallypoint::sim::live {

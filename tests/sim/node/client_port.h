@@ -8,14 +8,14 @@
 #include <memory>
 #include <vector>
 
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "tests/sim/node/world.h"
 
 namespace rallypoint::node_sim {
 
 /// What a reply says: an answer, a refusal (nothing was done), or nothing that can be relied on.
 enum class Result3 : uint8_t { kAnswer, kRefused, kUnknown };
-/// As server/protocol/api.h promises: only OutcomeUnknown and DeadlineExceeded leave it open whether something was done, Unavailable does not.
+/// As server/common/protocol/api.h promises: only OutcomeUnknown and DeadlineExceeded leave it open whether something was done, Unavailable does not.
 Result3 judge(const server::Reply* reply);
 /// The answer's message; it must parse.
 template <class Message>

@@ -1,5 +1,5 @@
 // The profiles of the two long runs. Profile::draw() has that of the mixed seeds.
-#include "server/config/options.h"
+#include "server/common/config/options.h"
 #include "tests/sim/node/profile.h"
 
 namespace rallypoint::node_sim {

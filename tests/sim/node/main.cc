@@ -12,7 +12,7 @@
 #include <thread>
 #include <vector>
 
-#include "server/obs/logging.h"
+#include "server/common/obs/logging.h"
 #include "tests/sim/node/cluster.h"
 #include "tests/sim/node/planted.h"
 #include "tests/sim/seeds.h"

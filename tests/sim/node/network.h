@@ -1,4 +1,4 @@
-// Network: the members' links as the transport promises them (server/transport/transport.h): two lanes per direction, each
+// Network: the members' links as the transport promises them (server/coordination/transport/transport.h): two lanes per direction, each
 // in order and without duplicates while its connection lasts; one that breaks loses all that is under way on it. A cut
 // swallows what is sent; lanes overtake each other.
 #pragma once

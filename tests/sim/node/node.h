@@ -6,7 +6,7 @@
 #include <memory>
 #include <vector>
 
-#include "server/node/local_member.h"
+#include "server/lifecycle/member/local_member.h"
 #include "tests/sim/node/disk.h"
 #include "tests/sim/node/durable_log.h"
 #include "tests/sim/node/member_settings.h"

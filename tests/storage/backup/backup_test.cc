@@ -6,8 +6,8 @@
 
 #include "raft/base/crc32c.h"
 #include "raft/base/random.h"
-#include "server/auth/crypto.h"
-#include "server/migration/etcd_auth_import.h"
+#include "server/clients/auth/crypto.h"
+#include "server/lifecycle/migration/etcd_auth_import.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "storage/auth/auth_store.h"

@@ -57,7 +57,7 @@ def console_url(urls: list[str], job: str) -> str:
         scheme, _, address = url.strip().rpartition("://")
         if scheme.lower() in ("", "http", "https") and address.rpartition(":")[2].isdigit():
             address = ("localhost" if address.startswith(":") else "") + address.replace("%", "%25")
-            name = urllib.parse.quote(job, errors="replace")  # as in server/console/web/state/route.ts
+            name = urllib.parse.quote(job, errors="replace")  # as in server/clients/console/web/state/route.ts
             return f"{scheme.lower() or 'http'}://{address}/console/#/job?id={name}"
     return ""
 

@@ -8,7 +8,7 @@
 #include <string>
 
 #include "rendezvous/rendezvous.pb.h"
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "server/state/state_machine.h"
 #include "tests/sim/node/client_port.h"
 

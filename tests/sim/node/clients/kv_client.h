@@ -5,7 +5,7 @@
 #include <memory>
 #include <string>
 
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"
 

@@ -1,7 +1,7 @@
 // Nested transactions with all kinds of compares, ranges with all options, range streams and range deletes.
 // TxnModel executes each answered request at the revision of its answer. The whole response and the keys
 // after it must be equal. A single range or delete is checked as a transaction of one operation.
-#include "server/api/v3/validate.h"
+#include "server/clients/api/v3/validate.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/txn_model.h"
 #include "tests/sim/node/clients/workload.h"

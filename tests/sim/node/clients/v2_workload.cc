@@ -1,6 +1,6 @@
 // etcd's v2 API: files and a directory with compares, TTLs, refreshes, in-order keys and listings, checked
 // against a flat map. A streaming and a polling watcher must both get every event, once and in order.
-#include "server/protocol/v2_json.h"
+#include "server/common/protocol/v2_json.h"
 #include "tests/sim/node/clients/model_workload.h"
 
 namespace rallypoint::node_sim {

@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "server/protocol/api.h"
+#include "server/common/protocol/api.h"
 #include "storage/etcd_api/rpc.pb.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"

@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "server/directory/bootstrap.h"
+#include "server/lifecycle/directory/bootstrap.h"
 #include "tests/sim/node/history.h"
 #include "tests/sim/node/operators/site.h"
 #include "tests/sim/node/operators/volume.h"

@@ -3,7 +3,7 @@
 #include <numeric>
 
 #include "server/coordination/cluster_info.h"
-#include "server/system/checked_file.h"
+#include "server/common/system/checked_file.h"
 
 namespace rallypoint::node_sim::operators {
 namespace {

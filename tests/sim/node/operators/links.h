@@ -1,4 +1,4 @@
-// Links: the peer port and the connections of one member, as server/transport/ keeps them. It dials each peer
+// Links: the peer port and the connections of one member, as server/coordination/transport/ keeps them. It dials each peer
 // at its registered URL, whoever runs there, and judge_hello() decides about each connection. Everything
 // travels over the Network, also refusals and resets. One connection stands for both lanes.
 #pragma once
@@ -7,7 +7,7 @@
 #include <memory>
 #include <optional>
 
-#include "server/transport/transport.h"
+#include "server/coordination/transport/transport.h"
 #include "tests/sim/node/operators/site.h"
 
 namespace rallypoint::node_sim::operators {

@@ -8,7 +8,7 @@
 #include <string>
 #include <vector>
 
-#include "server/startup/lifecycle.h"
+#include "server/lifecycle/startup/lifecycle.h"
 #include "tests/sim/node/operators/member.h"
 #include "tests/sim/node/operators/volume.h"
 

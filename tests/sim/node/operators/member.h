@@ -7,8 +7,8 @@
 #include <memory>
 #include <vector>
 
-#include "server/node/local_member.h"
-#include "server/startup/lifecycle.h"
+#include "server/lifecycle/member/local_member.h"
+#include "server/lifecycle/startup/lifecycle.h"
 #include "tests/sim/node/operators/checker.h"
 #include "tests/sim/node/operators/links.h"
 

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "server/state/state_check.h"
-#include "server/threads/snapshot_point.h"
+#include "server/common/threads/snapshot_point.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim::operators {

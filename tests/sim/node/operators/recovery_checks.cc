@@ -1,4 +1,4 @@
-// The part of the Checker that tests the three rules of server/startup/lifecycle.h.
+// The part of the Checker that tests the three rules of server/lifecycle/startup/lifecycle.h.
 #include <algorithm>
 
 #include "server/coordination/cluster_info.h"

@@ -1,10 +1,10 @@
 #include "tests/sim/node/operators/volume.h"
 
 #include "server/coordination/cluster_info.h"
-#include "server/directory/data_directory.h"
-#include "server/founding/backup_choice.h"
-#include "server/founding/enrollment.h"
-#include "server/recovery/refounding.h"
+#include "server/lifecycle/directory/data_directory.h"
+#include "server/lifecycle/founding/backup_choice.h"
+#include "server/lifecycle/founding/enrollment.h"
+#include "server/lifecycle/recovery/refounding.h"
 
 namespace rallypoint::node_sim::operators {
 

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "raft/types.h"
-#include "server/config/options.h"
+#include "server/common/config/options.h"
 #include "server/coordination/cluster_info.pb.h"
 #include "storage/snapshot/snapshot_file.h"
 #include "tests/sim/node/disk.h"

@@ -12,5 +12,5 @@ lost_hosts lets the workers save if the members have died
 departure  decides how long a member outlasts its own node's work
 report     the lines at the job's end
 
-server/config/embedded.h has the rules of the members themselves.
+server/common/config/embedded.h has the rules of the members themselves.
 """

@@ -14,7 +14,7 @@ import tempfile
 
 from ...errors import FailedPrecondition
 
-_PREFIX = "rallypoint-embedded-"  # as in server/config/embedded.h
+_PREFIX = "rallypoint-embedded-"  # as in server/common/config/embedded.h
 _SHARED_MEMORY = "/dev/shm"
 _AMPLE_BYTES = 1 << 30
 _FIRST_BYTES = 32 << 20

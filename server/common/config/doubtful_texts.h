@@ -1,0 +1,23 @@
+// Handles the texts of options that a script or a template has left empty or unfinished.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "server/common/config/option_values.h"
+#include "server/common/config/variables.h"
+
+namespace rallypoint::server {
+
+/// Removes the empty flags that etcd takes as a request for the default.
+void remove_empty_flags(OptionValues& values, std::vector<std::string>& warnings);
+
+/// Returns a sentence on what is probably wrong with the value (raft/base/typed_text.h), or an empty text.
+std::string doubt_about_option(const std::string& name, std::string_view value);
+
+/// Adds a warning for each value that has such a doubt.
+void warn_of_doubtful_texts(const OptionValues& values, const OptionVariables& variables,
+                            std::vector<std::string>& warnings);
+
+}  // namespace rallypoint::server

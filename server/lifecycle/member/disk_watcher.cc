@@ -1,0 +1,97 @@
+#include "server/lifecycle/member/disk_watcher.h"
+
+#include <fcntl.h>
+#include <pthread.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <optional>
+#include <utility>
+
+#include "raft/base/file_modes.h"
+#include "server/common/obs/logging.h"
+
+namespace rallypoint::server {
+namespace {
+
+/// A disk with more free space gets no spare file. That saves its cost for most members, and for their
+/// copies.
+constexpr uint64_t kSpareFileFreeBytesMax = uint64_t{4} << 30;
+/// The next measurement comes before a writer of this speed can reach the reserve, within these bounds.
+constexpr uint64_t kFastestBytesPerMicrosecond = 1000;
+constexpr uint64_t kDiskPauseMicrosecondsMin = 10'000, kDiskPauseMicrosecondsMax = 2'000'000;
+/// A disk counts as filling until so many measurements in a row have not found less free space.
+constexpr unsigned kCalmMeasurements = 10;
+
+bool needs_spare_space(const storage::DiskBudget& disk) {
+  return disk.free_bytes <= disk.spare_file_bytes();
+}
+
+/// All releases ignore hidden files there.
+std::string spare_file_of(const std::string& data_dir) {
+  return data_dir + "/state/.spare";
+}
+
+/// On a file system that cannot allocate space in advance, the file stays empty.
+void make_spare_file(const std::string& data_dir, uint64_t bytes) {
+  const int file =
+      ::open(spare_file_of(data_dir).c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, file_modes::for_file());
+  if (file < 0) return;
+  if (::lseek(file, 0, SEEK_END) < static_cast<off_t>(bytes))
+    (void)::fallocate(file, 0, 0, static_cast<off_t>(bytes));
+  ::close(file);
+}
+
+}  // namespace
+
+void release_spare_file(const std::string& data_dir) {
+  if (::unlink(spare_file_of(data_dir).c_str()) == 0)
+    log_warning("deleted the spare file to go on with a full disk", {{"path", spare_file_of(data_dir)}});
+}
+
+void release_spare_file_if_needed(const std::string& data_dir) {
+  if (needs_spare_space(storage::DiskBudget::of(data_dir))) release_spare_file(data_dir);
+}
+
+DiskWatcher::DiskWatcher(std::string data_dir, uint64_t spare_bytes_max,
+                         std::function<storage::DiskBudget()> measure_disk)
+    : data_dir_(std::move(data_dir)),
+      spare_bytes_max_(spare_bytes_max),
+      measure_disk_(std::move(measure_disk)) {
+  thread_ = std::thread([this, pause = measure()] { run(pause); });
+  ::pthread_setname_np(thread_.native_handle(), "disk");
+}
+
+DiskWatcher::~DiskWatcher() {
+  {
+    const std::lock_guard lock(mutex_);
+    is_stopping_ = true;
+  }
+  stopped_.notify_one();
+  thread_.join();
+}
+
+void DiskWatcher::run(Duration pause) {
+  for (;; pause = measure()) {
+    std::unique_lock lock(mutex_);
+    if (stopped_.wait_for(lock, std::chrono::microseconds(pause.us), [this] { return is_stopping_; })) return;
+  }
+}
+
+Duration DiskWatcher::measure() {
+  const storage::DiskBudget disk = measure_disk_();
+  const uint64_t free_bytes = disk.free_bytes;
+  // A program that is still filling the disk would take the space of the spare file too.
+  const bool has_fallen = free_bytes < std::exchange(last_free_bytes_, free_bytes);
+  calm_measurements_ = has_fallen ? 0 : calm_measurements_ + 1;
+  if (needs_spare_space(disk) && calm_measurements_ >= kCalmMeasurements) release_spare_file(data_dir_);
+  const uint64_t room = disk.room(storage::DiskUse::kDeferrable);
+  if (room >= disk.spare_file_bytes() && free_bytes < kSpareFileFreeBytesMax)
+    make_spare_file(data_dir_, std::min(disk.spare_file_bytes(), spare_bytes_max_));
+  const uint64_t pause_us =
+      std::clamp(room / kFastestBytesPerMicrosecond, kDiskPauseMicrosecondsMin, kDiskPauseMicrosecondsMax);
+  return Duration::micros(static_cast<int64_t>(pause_us));
+}
+
+}  // namespace rallypoint::server
