@@ -2,8 +2,8 @@
 //
 // Three sources have only a text: etcd, members of release 0.3.0 and older, and replicated records. A pattern
 // covers its text from the first word on, so a key or a name that is quoted in another sentence does not
-// match. The sentences are fixed, because released programs read them too. tests/process/test_reasons.py and
-// tests/server/released_sentences_test.cc pin them. All functions are pure.
+// match. The sentences are fixed, because released programs read them too. tests/process/api/test_reasons.py
+// and tests/server/released_sentences_test.cc pin them. All functions are pure.
 #pragma once
 
 #include <string>

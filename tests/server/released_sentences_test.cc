@@ -5,11 +5,11 @@
 //   a restored member                     tests/server/lifecycle/founding/enrollment_test.cc
 //   "no progress for"                     tests/server/training/state/hang_inquiry_test.cc
 //   "its agent was stopped"               tests/server/training/state/healthy_job_test.cc
-//   "database space exceeded" of a disk   tests/process/test_full_disks.py
-//   a retired member                      tests/process/test_disasters.py
-//   "too many connections"                tests/process/test_first_hour.py
+//   "database space exceeded" of a disk   tests/process/limits/test_full_disks.py
+//   a retired member                      tests/process/recovery/test_disasters.py
+//   "too many connections"                tests/process/cli/test_first_hour.py
 //   "its check failed"                    tests/client/python/test_node_checks.py
-//   all others that need a process        tests/process/test_reasons.py
+//   all others that need a process        tests/process/api/test_reasons.py
 #include <gmock/gmock.h>
 
 #include "raft/base/known_texts.h"

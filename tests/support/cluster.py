@@ -30,6 +30,7 @@ from certificates import Certificates
 from processes import Process, take_unexpected_ends
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
+TESTDATA = REPOSITORY / "tests/support/testdata"
 UNPACKED_ETCD = REPOSITORY / "build/etcd/usr/bin/etcd"
 ETCD = str(UNPACKED_ETCD) if UNPACKED_ETCD.exists() else os.environ.get("RALLY_CONDA_TEST", "/usr") + "/bin/etcd"
 START_SECONDS_MAX = 20.0

@@ -1,4 +1,4 @@
-"""Tests with planted failures, for tests/process/test_harness.py: what run_tests.py makes of them."""
+"""Tests with planted failures, for tests/process/project/test_harness.py: what run_tests.py makes of them."""
 
 import os
 import pathlib

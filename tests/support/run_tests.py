@@ -2,7 +2,7 @@
 """Runs tests of real processes: several at a time, and each that timed out once more, alone.
 
     tests/support/run_tests.py tests/process tests/client/python     all but the tests that are marked `long`
-    tests/support/run_tests.py tests/process/test_v3.py -k watch     what is not known here goes to pytest
+    tests/support/run_tests.py tests/process/api/test_v3.py -k watch     what is not known here goes to pytest
     --long       the `long` ones too
     -m MARKS     only those with these marks, as in pytest
     --jobs N     how many at a time; the default is for machines where most tests wait most of their time
@@ -11,9 +11,9 @@ A test that passes the second time counts as passed, and is listed as flaky with
 run (`is_timeout` in tests/conftest.py), and only if no process crashed and few tests failed. The output ends
 with a line for each test that was skipped, was flaky or failed, and one with the numbers, in which `flaky` are some of `passed`:
 
-    skipped tests/process/test_x.py::test_name: the reason
-    flaky   tests/process/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=1)
-    failed  tests/process/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=4)
+    skipped tests/process/api/test_x.py::test_name: the reason
+    flaky   tests/process/api/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=1)
+    failed  tests/process/api/test_x.py::test_name: the first line of its error (RALLYPOINT_THREADS=4)
     207 passed, 1 failed, 1 skipped, 1 flaky
 
 Rules for writing such a test:

@@ -6,6 +6,7 @@ PyTorch, while etcd and older releases, which would refuse the flag, ignore it.
 """
 
 import os
+import re
 import zlib
 from collections.abc import Generator
 from typing import Any
@@ -22,6 +23,7 @@ def threads_of(item: Any) -> str:
     fixtures = item._fixtureinfo.name2fixturedefs.values()
     shares = any(definitions[-1].scope == "module" for definitions in fixtures)
     name = item.nodeid.partition("::")[0] if shares else item.nodeid
+    name = re.sub(r"^tests/process/\w+/", "tests/process/", name)  # A test keeps its mode in another subject.
     return FORCED or (SHARED, SEPARATE)[zlib.crc32(name.removeprefix("tests/").encode()) % 2]
 
 

@@ -1,6 +1,6 @@
 // Pins what the job commands print. Each file in testdata/ is the output of that release's job_text.cc for
 // these answers. Scripts read it, so never change its lines: new facts go into JSON, or behind a new option.
-// tests/process/test_released_tables.py pins the columns of the other tables.
+// tests/process/cli/test_released_tables.py pins the columns of the other tables.
 #include <google/protobuf/text_format.h>
 #include <gtest/gtest.h>
 

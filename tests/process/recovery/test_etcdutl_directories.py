@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import real_etcd
-from cluster import Cluster, Node, wait_for
+from cluster import TESTDATA, Cluster, Node, wait_for
 from command_line import Cli
 from rally import store
 from test_etcd_import import contents
@@ -20,7 +20,7 @@ from v3 import V3, V3Error
 MakeCluster = Callable[..., Cluster]
 # etcdutl 3.7.1 restored a backup of revision 3 with --bump-revision 1000 --mark-compacted, which Debian's etcd lacks.
 # Most zeros at the end of its log are cut off.
-BUMPED = Path(__file__).parent / "testdata/etcdutl-bumped.tar.gz"
+BUMPED = TESTDATA / "etcdutl-bumped.tar.gz"
 
 
 @pytest.fixture(autouse=True)

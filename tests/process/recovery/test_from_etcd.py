@@ -10,17 +10,17 @@ late/12 are only in its log.
 import base64
 import fcntl
 import gzip
-import pathlib
 import random
 import shutil
 import subprocess
 import tarfile
 
 import pytest
+from cluster import TESTDATA
 from test_startup import check_refused, run_to_end, single
 from v3 import V3, V3Error
 
-DATABASE = pathlib.Path(__file__).parent / "testdata" / "etcd-3.4.23.db.gz"
+DATABASE = TESTDATA / "etcd-3.4.23.db.gz"
 KILLED = DATABASE.with_name("etcd-3.4.23-killed.tar.xz")
 DIGEST_BYTES = 32  # behind what was saved; the file of a running etcd has none
 

@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from cluster import Cluster, Node, slowness, wait_for
+from cluster import TESTDATA, Cluster, Node, slowness, wait_for
 from test_from_etcd import restore
 from v3 import V3, V3Error, encode, post_json
 
 # From etcd 3.4.23 with authentication on: the users root and ann, whose passwords are their names. Ann may read the
 # prefix a/. The key a/1 has a lease of 5000 s.
-ETCD_DATABASE = pathlib.Path(__file__).parent / "testdata" / "etcd-3.4.23-users.db.gz"
+ETCD_DATABASE = TESTDATA / "etcd-3.4.23-users.db.gz"
 RALLY = "/rallypoint/v1"
 PREFIXES = ("/a/", "/rallypoint/jobs/a-")
 

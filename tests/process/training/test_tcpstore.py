@@ -19,7 +19,7 @@ from rally import call
 from tcpstore import ADD, BARRIER, CHECK, GET, PING, SET, WAIT, Closed, TcpStoreClient, keys, number, text
 from torch_job import PYTHON, lacks_libuv
 
-POLLING_WORKERS = pathlib.Path(__file__).resolve().parents[1] / "support" / "polling_workers.py"
+POLLING_WORKERS = pathlib.Path(__file__).resolve().parents[2] / "support" / "polling_workers.py"
 
 
 @pytest.fixture

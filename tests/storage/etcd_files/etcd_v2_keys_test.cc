@@ -1,4 +1,4 @@
-// storage/etcd_files/etcd_v2_keys.h. tests/process/test_etcd_import.py compares it with a real etcd.
+// storage/etcd_files/etcd_v2_keys.h. tests/process/recovery/test_etcd_import.py compares it with a real etcd.
 #include "storage/etcd_files/etcd_v2_keys.h"
 
 #include <gmock/gmock.h>

@@ -1,4 +1,4 @@
-// HashKV as etcd computes it. tests/process/test_hashes.py compares it with a real etcd.
+// HashKV as etcd computes it. tests/process/api/test_hashes.py compares it with a real etcd.
 #include "raft/base/crc32c.h"
 #include "raft/base/random.h"
 #include "storage/mvcc/etcd_hash.h"

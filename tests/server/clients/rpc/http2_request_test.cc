@@ -1,4 +1,4 @@
-// The limits and the malformed requests of HTTP over HTTP/2. tests/process/test_http2_routes.py has the
+// The limits and the malformed requests of HTTP over HTTP/2. tests/process/api/test_http2_routes.py has the
 // routes.
 #include <gmock/gmock.h>
 

@@ -1,5 +1,5 @@
-// How much work the lists do, and what happens between their slices. tests/process/test_inspect.py compares
-// their contents with a model.
+// How much work the lists do, and what happens between their slices. tests/process/api/test_inspect.py
+// compares their contents with a model.
 #include <gmock/gmock.h>
 
 #include "server/node/requests/inspect_list.h"
