@@ -1,65 +1,15 @@
-"""Fixtures of all tests that drive real processes, and how a process that crashed fails its test. RALLYPOINT_BINARY chooses the
-binary; Debian's etcd works too, as a check of the tests."""
+"""Registers the fixtures of support/cluster_fixtures.py, and fails a test whose process crashed."""
 import importlib.util
-import os
 import subprocess
 import sys
 
+import cluster_fixtures
 import processes
 import pytest
 import thread_modes
-from cluster import Cluster, WaitTimeout, find_binary, is_etcd
+from cluster import WaitTimeout, find_binary
 
 DEADLINE_EXCEEDED = 4
-
-
-@pytest.fixture(scope="session")
-def binary():
-    return find_binary()
-
-
-@pytest.fixture
-def own(binary):
-    """True on Rallypoint: what is promised beyond etcd is demanded only there."""
-    return not is_etcd(binary)
-
-
-@pytest.fixture
-def no_foreign_variables(monkeypatch):
-    """For tests that count warnings: a member warns of variables that name no option, such as those of tests/run."""
-    for name in set(os.environ) - {"RALLYPOINT_BINARY", "RALLYPOINT_THREADS"}:
-        if name.startswith(("RALLYPOINT_", "ETCD_")):
-            monkeypatch.delenv(name)
-
-
-@pytest.fixture
-def figure(record_property):
-    """figure("sentence with a number"): shown in the summary, passed or failed."""
-    return lambda text: record_property("figure", text)
-
-
-@pytest.fixture
-def make_cluster(binary, request):
-    """make_cluster(size, arguments...) starts one; everything is stopped at the end, logs shown if the test failed."""
-    made = []
-
-    def make(size=3, *arguments, start=True, **options):
-        cluster = Cluster(size, binary=binary, arguments=arguments, **options)
-        made.append(cluster)
-        return cluster.start() if start else cluster
-
-    yield make
-    report = getattr(request.node, "call_report", None)
-    for cluster in made:
-        if report is not None and report.failed:
-            for node in cluster.nodes:
-                print(f"--- {node}, last lines of its log:\n{node.log_tail()}")
-        cluster.stop()
-
-
-@pytest.fixture
-def cluster(make_cluster):
-    return make_cluster(3)
 
 
 def pytest_configure(config):
@@ -73,6 +23,7 @@ def pytest_configure(config):
     except SystemExit as error:
         raise pytest.UsageError(str(error)) from None
     processes.watch_all()
+    config.pluginmanager.register(cluster_fixtures)
     config.pluginmanager.register(thread_modes)
 
 

@@ -10,14 +10,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, Node, free_ports, wait_for
+from cluster import MakeCluster, Node, free_ports, wait_for
 from command_line import Cli
+from manual_recipes import commands_of
 from node_programs import create_environment, fetch_group
-from test_recipes import commands_of
-from test_scheduled_backups import age, backups, often, wait_for_more
+from scheduled_backups import age, backups, often, wait_for_more
 from v3 import V3
 
-MakeCluster = Callable[..., Cluster]
 MountWriteOnce = Callable[..., Path]
 PROBE = ".rallypoint-probe"
 

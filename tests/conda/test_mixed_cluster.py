@@ -8,18 +8,14 @@ from collections.abc import Callable
 
 import content
 import pytest
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import Cluster, Node, start_as, wait_for, wait_for_newest_version
 from command_line import Cli
+from long_logs import SMALL_MEMORY, STEADY_LEADER, cut_log, expect_values, write
 from scripted_job import ScriptedJob
-from test_catch_up import SMALL_MEMORY, STEADY_LEADER, cut_log, expect_values, write
 from v3 import V3
 
 # The leader logs a mark every 10 s. A member whose digest differed stops at the mark after that.
 TWO_MARKS_SECONDS = 22
-
-
-def start_as(node: Node, binary: str) -> Node:
-    return node.start([binary, *node.arguments()[1:]])
 
 
 def start_mixed(make_cluster: Callable[..., Cluster], majority: str, other: str, *options: str) -> list[Node]:

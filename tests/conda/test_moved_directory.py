@@ -11,15 +11,13 @@ from typing import Any
 
 import content
 import pytest
-from cluster import Cluster, Node, wait_for
+from cluster import MakeCluster, Node, start_as, wait_for
 from rally import store
 from upgrade import cluster_version
 from v3 import V3, V3Error, post_json
 
 from tests.conda.rocks_files import Table, tables_of
-from tests.conda.test_mixed_cluster import start_as
 
-MakeCluster = Callable[..., Cluster]
 # The state goes to RocksDB every few entries, so a start does not take it from the log.
 FREQUENT_FLUSHES = "--snapshot-count=10"
 # RocksDB 7.8 does not know this type of a table's bound (storage/engine/rocks_manifest.h).

@@ -5,14 +5,12 @@ import subprocess
 from collections.abc import Callable
 
 from auth_clients import Http
-from cluster import Cluster, Node
+from cluster import MakeCluster, Node
 from console_browser import REMOTE_HOST, Browser
 from console_jobs import Job, gpus
 from console_proxy import Proxy
 from rally import call
 from v3 import V3
-
-MakeCluster = Callable[..., Cluster]
 
 
 def test_the_console_outlives_the_leader_and_points_to_other_members(

@@ -4,14 +4,13 @@ import time
 from collections.abc import Callable
 
 from auth_clients import Http, error_of
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import MakeCluster, Node, wait_for, wait_for_newest_version
 from console_browser import Browser
 from console_jobs import Job
 from rally import call
 from v3 import encode
 
 AddressOf = Callable[[Node], str]
-MakeCluster = Callable[..., Cluster]
 EXCEPTION = "rank 0 exited with code 1: FileNotFoundError: train.bin"
 
 

@@ -25,6 +25,7 @@ import subprocess
 import tempfile
 import time
 import urllib.parse
+from collections.abc import Callable
 
 from certificates import Certificates
 from processes import Process, take_unexpected_ends
@@ -398,6 +399,14 @@ class Cluster:
             used = [node for node in self.nodes if node.alive() and counts.get(node.client_port)]
             return max(used, key=lambda node: counts[node.client_port], default=None)
         return wait_for("a member with client connections", busiest, seconds)
+
+
+MakeCluster = Callable[..., Cluster]  # The type of the fixture make_cluster.
+
+
+def start_as(node: Node, binary: str) -> Node:
+    """Starts the member with another binary than that of its cluster."""
+    return node.start([binary, *node.arguments()[1:]])
 
 
 def established_connections():

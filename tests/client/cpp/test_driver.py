@@ -7,9 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from certificates import Certificates
-from cluster import Cluster, find_binary
-
-MakeCluster = Callable[..., Cluster]
+from cluster import MakeCluster, find_binary
 
 
 class Driver:

@@ -2,13 +2,10 @@
 
 import pathlib
 import subprocess
-from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, Node, find_binary, wait_for
+from cluster import MakeCluster, Node, find_binary, wait_for
 from shared_name import SharedName
-
-MakeCluster = Callable[..., Cluster]
 
 
 def driver() -> pathlib.Path:

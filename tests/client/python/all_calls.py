@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import rallypoint
 from cluster import Cluster, wait_for
-from test_quick_restarts import waiting_interpreter
-from test_training import train  # noqa: F401 (fixture)
+from training_fixtures import train  # noqa: F401 (fixture)
+from warm_interpreters import waiting_interpreter
 
 WORKER = pathlib.Path(__file__).with_name("all_calls_worker.py")
 

@@ -11,7 +11,7 @@ import time
 import pytest
 
 from cluster import wait_for
-from test_training import SAME, train, undisturbed  # noqa: F401 (fixtures)
+from training_fixtures import SAME, train, undisturbed  # noqa: F401 (fixture)
 
 SEED = int(os.environ.get("RALLYPOINT_SEED", "1"))
 ROUNDS = int(os.environ.get("RALLYPOINT_ROUNDS", "8"))

@@ -10,8 +10,8 @@ import pytest
 
 import rallypoint
 from cluster import REPOSITORY, wait_for
-from test_training import train  # noqa: F401 (fixture)
 from training import PYTHON, command_line
+from training_fixtures import train  # noqa: F401 (fixture)
 
 # A worker that shows its place and never speaks to another; it ends with its agent.
 SLEEPER = """

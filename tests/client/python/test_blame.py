@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 from cluster import REPOSITORY, wait_for
-from test_supervision import Nodes, Start, start  # noqa: F401 (fixture)
-from test_worker_probe import RESET
+from obedient_workers import Nodes, Start, start  # noqa: F401 (fixture)
+from probed_workers import RESET
 
-# These run inside the workers of test_supervision.py. Each `pause` lasts until the test creates a file.
+# These run inside the workers of support/obedient_workers.py. Each `pause` lasts until the test creates a file.
 PAUSE = """
 def pause(name):
     pathlib.Path(f"{sys.argv[1]}/{name}.began").touch()

@@ -6,50 +6,12 @@ import time
 
 import pytest
 import torch.distributed.elastic.rendezvous as rendezvous
-import torch.distributed.elastic.rendezvous.api as api
-from torch.distributed.elastic.rendezvous.registry import get_rendezvous_handler
 
 import rallypoint
 from cluster import wait_for
 from rallypoint import torchrun
+from rendezvous_handlers import NEW, handler_of, joined  # noqa: F401 (fixture)
 from training import PYTHON, finds_plug_ins
-
-NEW = hasattr(api, "RendezvousInfo")
-
-
-@pytest.fixture
-def handler_of(endpoints):
-    torchrun.register()
-    made = []
-
-    def make(name, min_nodes=1, max_nodes=3, run="run", **conf):
-        conf.setdefault("last_call_timeout", "0.3")
-        parameters = rendezvous.RendezvousParameters(backend="rallypoint", endpoint=endpoints, run_id=run, min_nodes=min_nodes, max_nodes=max_nodes,
-                                                     node_name=name, **conf)
-        made.append(get_rendezvous_handler(parameters))  # by way of torch's registry
-        return made[-1]
-
-    yield make
-    for handler in made:
-        handler.shutdown()
-
-
-def joined(*handlers):
-    """(store, rank, world size) of each; they join at once."""
-    found = [None] * len(handlers)
-
-    def join(i):
-        try:
-            answer = handlers[i].next_rendezvous()
-            found[i] = (answer.store, answer.rank, answer.world_size) if NEW else answer
-        except Exception as error:
-            found[i] = error
-    threads = [threading.Thread(target=join, args=(i,), daemon=True) for i in range(len(handlers))]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join(60)
-    return found
 
 
 @pytest.mark.skipif(not finds_plug_ins(), reason="torch 2.5 or newer with the package installed in its environment: RALLYPOINT_TORCH_PYTHON")

@@ -1,5 +1,7 @@
 """What an agent and the cluster tell the user about a join."""
 
+# ruff: noqa: F811 (The fixture `handler_of` is imported.)
+
 import concurrent.futures
 import urllib.parse
 import urllib.request
@@ -8,12 +10,11 @@ from typing import Any
 
 import pytest
 import rallypoint
-import test_handler
 from cluster import Cluster, wait_for
 from rallypoint._agent.join_notices import console_url
-from test_handler import joined
+from rendezvous_handlers import handler_of, joined  # noqa: F401 (fixture)
+from torch.distributed.elastic.rendezvous import RendezvousTimeoutError
 
-handler_of = test_handler.handler_of
 HandlerOf = Callable[..., Any]
 
 
@@ -59,7 +60,7 @@ def test_a_job_that_lacks_nodes_says_how_many_it_needs(handler_of: HandlerOf, cl
     text = 'node "a" of run "run" waited 0.5 s (join_timeout) and gave up: 1 node is ready, but the job needs at least 2'
     try:
         raise joined(handler)[0]
-    except test_handler.rendezvous.RendezvousTimeoutError:
+    except RendezvousTimeoutError:
         handler.shutdown()
     assert rallypoint.Job(client, "run").wait(30).cause == text
 

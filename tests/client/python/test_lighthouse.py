@@ -6,14 +6,14 @@ import os
 import pathlib
 import shutil
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 import rallypoint
 import real_etcd
 from auth_clients import Grpc, Http
-from cluster import Cluster, find_binary, wait_for
+from cluster import Cluster, MakeCluster, find_binary, wait_for
 from grpc_client import GrpcError, field, first
 from lighthouse_clients import QUORUM, Replicas, cli_for, member, serve, show, wait_until_waiting
 from peer_relays import PeerRelays
@@ -23,7 +23,6 @@ from v3 import V3
 # With these, no replica dies and no quorum gives up waiting, however slow the machine is.
 PATIENT = ("--heartbeat-timeout-ms=3600000", "--join-timeout-ms=3600000")
 INVALID_ARGUMENT, DEADLINE_EXCEEDED, RESOURCE_EXHAUSTED, UNIMPLEMENTED = 3, 4, 8, 12
-MakeCluster = Callable[..., Cluster]
 
 
 @pytest.fixture

@@ -13,29 +13,13 @@ from unittest import mock
 
 import pytest
 from cluster import wait_for
+from probed_workers import QUEUED, RESET, Start, evidence_when, failure_at_exit, start  # noqa: F401 (fixture)
 from rallypoint._agent import failures as _failures
 from rallypoint._agent import hangs as _hangs
 from rallypoint._agent import worker_watch
 from rallypoint._agent.evidence import NodeEvidence
 from rallypoint._agent.worker import Worker, ask, observe
-from test_worker_probe import RESET, Start, evidence_when, failure_at_exit, start  # noqa: F401 (fixture)
 
-# The worker has a group, and its recorder shows an unfinished operation until it calls finish().
-QUEUED = """
-import ctypes, json, resource, signal, traceback, types
-resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-counters, space = {"last_completed_collective": 1, "last_enqueued_collective": 2}, types.SimpleNamespace
-native = space(_dump_nccl_trace_json=lambda *_: json.dumps({"pg_status": {"0": counters}}).encode())
-sys.modules["torch"] = space(_C=space(_distributed_c10d=native))
-sys.modules["torch.distributed.distributed_c10d"] = space(_pg_names={1: "0"}, _pg_group_ranks={1: {0: 0, 3: 1}})
-def finish():
-    counters["last_completed_collective"] = counters["last_enqueued_collective"]
-def block():
-    mutex = ctypes.create_string_buffer(64)
-    ctypes.CDLL(None).pthread_mutex_lock(mutex)
-    print(flush=True)
-    ctypes.CDLL(None).pthread_mutex_lock(mutex)
-"""
 WITH_LOG = 'exec "$0" "$1" 2>"$1.log"'
 SURVIVE = "try: {}['old']\nexcept KeyError: traceback.print_exc()\n"
 ITEM = [("train.py", 50, "main")]

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 import rallypoint
 from cluster import wait_for
+from obedient_workers import Start, start  # noqa: F401 (fixture)
 from rallypoint._agent.command import Command, Outcome
 from rallypoint._agent.join_notices import ignored_settings
 from rallypoint._agent.node_facts import _nvidia_devices
 from rallypoint.conf import check as check_conf
-from test_supervision import Start, start  # noqa: F401
 from training import command_line
 
 # It counts its runs, waits while NODE.slow exists, and fails while NODE.bad exists.

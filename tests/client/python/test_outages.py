@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterator
 
 import pytest
 import rallypoint
-from cluster import Cluster, Node, free_ports, wait_for, wait_for_newest_version
+from cluster import Node, free_ports, wait_for
 from disasters import wipe
+from obedient_workers import WORKER, Nodes, is_frozen
 from processes import Process
 from rallypoint import conf
 from rallypoint._agent.roll_call import LEASE_SECONDS
-from test_lost_contact import Proxy
-from test_supervision import WORKER, Nodes, is_frozen
+from switching_proxy import Proxy
 from training import PYTHON, python_environment
 
 PEERS = "on_lost=peers"
@@ -83,13 +83,6 @@ for agent in agents:
     agent.wait_closed()
 """
 Start = Callable[..., Nodes]
-
-
-@pytest.fixture
-def member(make_cluster: Callable[..., Cluster]) -> Node:
-    node: Node = make_cluster(1).nodes[0]
-    wait_for_newest_version(node)
-    return node
 
 
 @pytest.fixture

@@ -1,28 +1,17 @@
 """Warm restarts, prompt restarts and stopped agents, under torchrun. The workers obey the test."""
 
-import contextlib
+# ruff: noqa: F811 (The fixture `start` is imported.)
+
 import os
 import pathlib
 import signal
 
 import pytest
-import test_supervision
 from cluster import wait_for
+from obedient_workers import Nodes, Start, is_frozen, start  # noqa: F401 (fixture)
 from rallypoint._agent.processes import descendants
-from test_supervision import Nodes, Start, is_frozen
-from test_warm_worker import is_waiting
-from training import Training, command_line
-
-start = test_supervision.start
-
-
-def waiting_interpreter(nodes: Training, name: str) -> int:
-    def find() -> int | None:
-        with contextlib.suppress(OSError):  # A process has just ended.
-            return next(filter(is_waiting, descendants(nodes.agents[name].pid)), None)
-        return None
-
-    return wait_for(f"an interpreter of {name} waits", find, 180)
+from training import command_line
+from warm_interpreters import waiting_interpreter
 
 
 @pytest.mark.current_torch

@@ -9,13 +9,12 @@ from collections.abc import Callable
 
 import pytest
 from cluster import wait_for
+from probed_workers import QUEUED, Start, start  # noqa: F401 (fixture)
 from rallypoint._agent import worker_watch
 from rallypoint._agent.ending_rule import WorkerState
 from rallypoint._agent.worker import Worker, ask, observe
 from rallypoint._agent.worker_watch import WorkerWatch
 from rallypoint._agent.writes import Kind, Writes, kind_of
-from test_nccl_failures import QUEUED
-from test_worker_probe import Start, start  # noqa: F401 (fixture)
 from torch_job import PACKAGE
 
 WRITE = """

@@ -11,8 +11,8 @@ import time
 
 import pytest
 from cluster import Cluster, wait_for
+from obedient_workers import Nodes, Start, is_frozen, start  # noqa: F401 (fixture)
 from rallypoint._agent.processes import WorkerProcesses
-from test_supervision import Nodes, Start, is_frozen, start  # noqa: F401 (fixture)
 from training import command_line
 
 BEGIN_SAVE = """

@@ -8,8 +8,8 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from obedient_workers import Nodes, Start, start  # noqa: F401 (fixture)
 from rallypoint._agent.torch_adapter import Feature, TorchAgent
-from test_supervision import Nodes, Start, start  # noqa: F401 (fixture)
 
 LAUNCHER = r"""
 import importlib.machinery, os, re

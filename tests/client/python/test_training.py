@@ -7,37 +7,7 @@ import pytest
 
 import rallypoint
 from cluster import wait_for
-from training import Training
-
-SAME = dict(rel=1e-9)
-
-
-@pytest.fixture
-def train(cluster, tmp_path, request):
-    trainings = []
-
-    def make(nodes, name="training", **options):
-        options.setdefault("endpoints", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster.nodes))
-        trainings.append(Training(tmp_path / name, nodes, **{"run": name, **options}))
-        return trainings[-1]
-
-    yield make
-    for training in trainings:
-        training.stop()
-
-
-@pytest.fixture(scope="session")
-def undisturbed():
-    """The weights after 300 steps, in plain Python: one worker, nobody lost."""
-    import math
-    rows, columns, rate = 240, 4, 0.05
-    inputs = [[math.cos(row * (column + 1) * 0.7) for column in range(columns)] for row in range(rows)]
-    targets = [sum(a * b for a, b in zip(row, [3.0, -1.0, 0.5, 2.0])) for row in inputs]
-    weights = [0.0] * columns
-    for _ in range(300):
-        errors = [sum(a * w for a, w in zip(row, weights)) - target for row, target in zip(inputs, targets)]
-        weights = [w - rate * 2.0 / rows * sum(row[c] * e for row, e in zip(inputs, errors)) for c, w in enumerate(weights)]
-    return weights
+from training_fixtures import SAME, train, undisturbed  # noqa: F401 (fixture)
 
 
 @pytest.mark.current_torch

@@ -18,14 +18,10 @@ from cluster import wait_for
 from programs import PACKAGE
 from rallypoint import conf
 from rallypoint._agent import warm as _warm
-from rallypoint._worker import _warm_worker
 from training import command_line
+from warm_interpreters import is_waiting
 
 Result = tuple[int, str, str]  # exit code, output and error output
-
-
-def is_waiting(pid: int) -> bool:
-    return pathlib.Path(f"/proc/{pid}/comm").read_bytes().strip() == _warm_worker.READY_NAME
 
 
 class Scene:

@@ -1,6 +1,7 @@
 """The probe in a worker, as the agent sees it. These workers need neither torch nor a cluster."""
 
-import contextlib
+# ruff: noqa: F811 (The fixture `start` is imported.)
+
 import json
 import os
 import pathlib
@@ -8,70 +9,23 @@ import shutil
 import signal
 import subprocess
 import sys
-import textwrap
 import threading
 import types
-from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
 import pytest
 from cluster import wait_for
+from probed_workers import RESET, Start, evidence_when, failure_at_exit, group_of, start  # noqa: F401 (fixture)
 from rallypoint import conf
 from rallypoint._agent import failures as _failures
 from rallypoint._agent.evidence import NodeEvidence, rank_ranges
 from rallypoint._agent.hangs import Diagnosis
-from rallypoint._agent.processes import descendants
 from rallypoint._agent.worker import Worker, ask, observe
 from rallypoint.errors import InvalidArgument
 
-RESET = "RuntimeError: [./gloo/transport/tcp/pair.cc:598] Connection closed by peer [127.0.0.1]:18067"
 # C modules print a failed import like this and go on, such as those that were built for another NumPy.
 PRINT_IN_C = "import ctypes; ctypes.pythonapi.PyRun_SimpleString(b'import absent')"
-Started = tuple[Worker, "subprocess.Popen[str]"]
-Start = Callable[..., Started]
-
-
-def group_of(entry_point: object) -> Any:
-    return types.SimpleNamespace(spec=types.SimpleNamespace(entrypoint=entry_point))
-
-
-@pytest.fixture
-def start(tmp_path: pathlib.Path) -> Iterator[Start]:
-    processes, membership = [], types.SimpleNamespace(run="train")
-    diagnosis = Diagnosis(membership, None)
-
-    def start_worker(code: str, shell: str = "", is_asked_for: bool = True) -> Started:
-        membership.asks_for_diagnosis = is_asked_for
-        script = tmp_path / "train.py"
-        script.write_text("import os, sys, time\n" + textwrap.dedent(code).lstrip("\n"))
-        command = ["sh", "-c", shell, sys.executable, script] if shell else [sys.executable, script]
-        before = dict(os.environ)
-        with diagnosis.starting(None, group_of(command[0])):
-            pipes: dict[str, Any] = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-            processes.append(subprocess.Popen(command, env={**os.environ, "RANK": "3"}, text=True, **pipes))
-        assert dict(os.environ) == before
-        return Worker(3, processes[-1].pid, diagnosis.folder), processes[-1]
-
-    yield start_worker
-    for process in processes:
-        for pid in descendants(process.pid)[1:] if process.poll() is None else []:
-            with contextlib.suppress(OSError):
-                os.kill(pid, signal.SIGKILL)
-        process.kill()
-        process.communicate()
-    diagnosis.close()
-
-
-def evidence_when(worker: Worker, condition: Callable[[dict[str, Any]], object]) -> dict[str, Any]:
-    def look() -> Any:
-        observe([worker], with_details=True)
-        evidence = NodeEvidence(4)
-        evidence.add(worker, has_moved=False)
-        found = evidence.message["workers"][0]
-        return condition(found) and found
-
-    return wait_for("the evidence", look, 60)
 
 
 @pytest.mark.parametrize("has_path", [False, True])
@@ -288,12 +242,6 @@ def test_a_failure_has_the_exception(start: Start, code: str, reason: str, is_co
     failure = failure_at_exit(worker, process)
     assert failure.describe().startswith(f"rank 3 ended with exit code {reason}")
     assert failure.is_consequence == is_consequence
-
-
-def failure_at_exit(worker: Worker, process: "subprocess.Popen[str]") -> _failures.Failure:
-    failures = _failures.Failures(types.SimpleNamespace(round=types.SimpleNamespace(number=1)), [worker])
-    failures.note_exit(worker, process.wait(60))
-    return failures.first
 
 
 def test_a_worker_that_has_only_printed_an_exception_is_not_failing(start: Start) -> None:

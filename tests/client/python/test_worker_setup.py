@@ -1,5 +1,7 @@
 """What the plug-in and the package give to workers: addresses, stores, switches, reports, and errors at the start."""
 
+# ruff: noqa: F811 (The fixture `handler_of` is imported.)
+
 import datetime
 import gc
 import os
@@ -13,15 +15,14 @@ from typing import Any
 
 import pytest
 import rallypoint
-import test_handler
 import torch.distributed as dist
 from cluster import Cluster, free_ports, wait_for
 from rallypoint import _torch_versions, conf, torchrun
 from rallypoint.store import Store, agent_store
+from rendezvous_handlers import handler_of  # noqa: F401 (fixture)
 from torch.distributed.elastic.rendezvous import RendezvousConnectionError
 from torch_job import package_environment
 
-handler_of = test_handler.handler_of
 Log = pytest.LogCaptureFixture
 
 

@@ -2,16 +2,13 @@
 
 import json
 import random
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import real_etcd
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, MakeCluster, Node, wait_for
 from command_line import Cli
 from v3 import V3
-
-MakeCluster = Callable[..., Cluster]
 
 
 @pytest.fixture

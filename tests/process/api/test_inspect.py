@@ -4,15 +4,14 @@ import base64
 import json
 import random
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from auth_clients import Grpc, Http, basic, error_of
-from cluster import NEWEST_VERSION, Cluster, Node, request, wait_for
+from cluster import NEWEST_VERSION, MakeCluster, Node, request, wait_for
 from command_line import Cli
 
-MakeCluster = Callable[..., Cluster]
 Json = dict[str, Any]
 
 

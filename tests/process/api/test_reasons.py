@@ -1,14 +1,11 @@
 """A member sends reasons beside its texts. The texts here are read by released clients, and must not change."""
 
-from collections.abc import Callable
 from typing import Any
 
 from auth_clients import Grpc, Http, gateway_paths
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import MakeCluster, Node, wait_for, wait_for_newest_version
 from disasters import cli_of, restore, save, wait_for_status, wipe
 from rally import encode
-
-MakeCluster = Callable[..., Cluster]
 
 
 def refusal(node: Node, name: str, body: Any) -> tuple[str | None, str]:

@@ -8,7 +8,6 @@ import random
 import resource
 import socket
 import statistics
-import subprocess
 import threading
 import time
 
@@ -16,6 +15,7 @@ import pytest
 
 from cluster import UNKNOWN_OUTCOME, slowness, wait_for
 from grpc_client import GrpcConnection, field, fields, first
+from installed_etcdctl import etcdctl
 from load import about_data
 from v3 import INVALID_ARGUMENT, RESOURCE_EXHAUSTED, UNAVAILABLE, V3, V3Error, decode
 
@@ -34,12 +34,6 @@ def memory(node, what):
 
 def forget_peak(node):
     pathlib.Path(f"/proc/{node.process.pid}/clear_refs").write_text("5")
-
-
-def etcdctl(*arguments, node, seconds=20):
-    environment = dict(os.environ, ETCDCTL_API="3")
-    return subprocess.run(["etcdctl", f"--endpoints={node.client_url}", *arguments], env=environment, capture_output=True,
-                          text=True, timeout=seconds)
 
 
 def test_a_write_through_a_follower_while_the_leader_stands_still_happens_once(cluster, figure):

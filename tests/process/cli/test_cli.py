@@ -15,13 +15,9 @@ from cluster import REPOSITORY, wait_for
 from command_line import Cli
 from rally import call
 
+pytestmark = pytest.mark.usefixtures("only_own")
+
 ETCDCTL = shutil.which("etcdctl")
-
-
-@pytest.fixture(autouse=True)
-def only_ours(own):
-    if not own:
-        pytest.skip("etcd's binary has no sub-commands")
 
 
 def endpoints(cluster):

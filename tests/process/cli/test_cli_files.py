@@ -1,34 +1,20 @@
 """Commands replace only regular files, and only with good ones. All targets are in the test's own folder."""
 
 import fcntl
-import hashlib
 import os
-import socket
 import stat
-import struct
 import subprocess
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-import h2.config
-import h2.connection
-import h2.events
 import pytest
 from cluster import free_ports
 from command_line import Cli
-from frames import crc32c
-from grpc_client import field
+from fake_snapshots import dump_without_data, member_that_sends, saved
+
+pytestmark = pytest.mark.usefixtures("only_own")
 
 KINDS = ["device", "pipe", "socket", "directory", "link to a pipe", "link to nothing", "link of another user"]
-
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("etcd's binary has no sub-commands")
 
 
 @pytest.fixture
@@ -93,52 +79,6 @@ def test_two_saves_do_not_share_a_temporary_file(cli: Cli, tmp_path: Path) -> No
         before = content(tmp_path)
         code, _, err = cli("snapshot", "save", str(tmp_path / "backup"))
         assert code == 6 and "another process is writing" in err and content(tmp_path) == before
-
-
-def saved(dump: bytes) -> bytes:
-    dump += bytes(-len(dump) % 512)
-    return dump + hashlib.sha256(dump).digest()
-
-
-def dump_without_data() -> bytes:
-    """No rows, at index 0 (storage/snapshot/snapshot_file.h)."""
-    head = b"RALLYSNP" + struct.pack("<IIQQ", 1, 0, 0, 0)
-    head += struct.pack("<I", crc32c(head))
-    foot = struct.pack("<IQQI", 0, 0, len(head), 0)
-    return head + foot + struct.pack("<I", crc32c(foot)) + b"RALLYEND"
-
-
-def answer_calls(client: socket.socket, blob: bytes) -> None:
-    http2 = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False))
-    http2.initiate_connection()
-    message = field(3, blob)
-    while received := client.recv(65536):
-        for event in http2.receive_data(received):
-            if isinstance(event, h2.events.StreamEnded):
-                http2.send_headers(event.stream_id, [(":status", "200"), ("content-type", "application/grpc")])
-                http2.send_data(event.stream_id, struct.pack(">BI", 0, len(message)) + message)
-                http2.send_headers(event.stream_id, [("grpc-status", "0")], end_stream=True)
-        client.sendall(http2.data_to_send())
-
-
-@contextmanager
-def member_that_sends(blob: bytes) -> Iterator[str]:
-    """Yields the endpoint of a server whose snapshot is `blob`."""
-
-    def serve() -> None:
-        with suppress(OSError):
-            while True:
-                with listener.accept()[0] as client, suppress(ConnectionError):
-                    answer_calls(client, blob)
-
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        thread = threading.Thread(target=serve)
-        thread.start()
-        try:
-            yield f"127.0.0.1:{listener.getsockname()[1]}"
-        finally:
-            listener.shutdown(socket.SHUT_RDWR)
-            thread.join()
 
 
 @pytest.mark.parametrize(

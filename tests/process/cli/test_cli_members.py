@@ -2,16 +2,14 @@
 
 import json
 import shutil
-from collections.abc import Callable
 from typing import Any
 
 import pytest
-from cluster import UNKNOWN_OUTCOME, Cluster, Node, wait_for
+from cluster import UNKNOWN_OUTCOME, Cluster, MakeCluster, Node, wait_for
 from command_line import Cli
+from disasters import cli_of
 from shared_name import NAME, SharedName
 from v3 import V3
-
-MakeCluster = Callable[..., Cluster]
 
 
 def header_of(node: Node) -> dict[str, Any]:
@@ -24,10 +22,6 @@ def id_of(node: Node) -> str:
 
 def cluster_id_of(node: Node) -> str:
     return f"{int(header_of(node)['cluster_id']):x}"
-
-
-def cli_of(*nodes: Node) -> Cli:
-    return Cli(nodes[0].cluster.binary, ",".join(node.client_url for node in nodes))
 
 
 def row_of(output: str, name: str) -> str:

@@ -2,17 +2,15 @@
 
 import re
 import shlex
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from chains import Plan
-from cluster import Cluster, Node, WaitTimeout
+from cluster import Cluster, MakeCluster, Node, WaitTimeout
 from command_line import Cli
 from self_managed import wait_for_reason
 
-MakeCluster = Callable[..., Cluster]
 NO_QUORUM = "has no leader: it is not in contact with a quorum"
 EXPIRED = (-9, -1)
 

@@ -3,15 +3,14 @@
 import re
 import shlex
 import signal
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, find_binary, is_etcd, wait_for
+from cluster import Cluster, MakeCluster, find_binary, is_etcd, wait_for
 from command_line import Cli
 
 pytestmark = pytest.mark.skipif(is_etcd(find_binary()), reason="etcd's binary has no commands")
-MakeCluster = Callable[..., Cluster]
 CHEAP_HASHES = "--bcrypt-cost=4"
 LIKE_ETCDCTL = """
     role list; auth enable; user add root:pw; user add root:pw; user add a:b --new-user-password=pw; user add :pw;

@@ -14,12 +14,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import Cluster, find_binary, is_etcd, wait_for
+from cluster import Cluster, MakeCluster, find_binary, is_etcd, wait_for
 from command_line import Cli, Terminal
 from rally import call
 
 pytestmark = pytest.mark.skipif(is_etcd(find_binary()), reason="etcd's binary has no commands")
-MakeCluster = Callable[..., Cluster]
 Start = Callable[..., Any]
 
 

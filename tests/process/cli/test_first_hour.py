@@ -6,15 +6,12 @@ import pathlib
 import re
 import socket
 import subprocess
-from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
 from rally import call
 from scripted_job import ScriptedJob
-
-MakeCluster = Callable[..., Cluster]
 
 
 def rows_of(table: str) -> dict[str, dict[str, str]]:

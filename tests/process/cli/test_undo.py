@@ -6,18 +6,17 @@ import json
 import re
 import signal
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 import real_etcd
-from cluster import Cluster, Node, find_binary, is_etcd, wait_for
+from cluster import Cluster, MakeCluster, Node, find_binary, is_etcd, wait_for
 from command_line import Cli
 from v3 import V3, decode, encode
 
 pytestmark = pytest.mark.skipif(is_etcd(find_binary()), reason="etcd's binary has no commands")
-MakeCluster = Callable[..., Cluster]
 EVERYTHING = ("--prefix", "")
 
 

@@ -1,33 +1,14 @@
 """A follower that has missed more than the leader's memory holds returns from the disk, or with the engine's files."""
 
 import contextlib
-import os
 import re
-from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import Cluster, MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
+from long_logs import SMALL_MEMORY, STEADY_LEADER, VALUE_BYTES, cut_log, expect_values, write
 from peer_relays import PeerRelays
 from v3 import V3
-
-MakeCluster = Callable[..., Cluster]
-SMALL_MEMORY = "--memory-bytes=67108864"  # The log in memory then has at most 4 MiB.
-STEADY_LEADER = "--election-timeout=5000"  # The tests read the files of one leader, also on a busy machine.
-VALUE_BYTES = 500_000
-
-
-def write(node: Node, prefix: str, count: int) -> dict[str, str]:
-    values = {f"{prefix}{number}": os.urandom(VALUE_BYTES // 2).hex() for number in range(count)}
-    for key, value in values.items():
-        V3(node).put(key, value)
-    return values
-
-
-def expect_values(node: Node, values: dict[str, str]) -> None:
-    node.wait_healthy()
-    for key, value in values.items():
-        assert V3(node).get(key) == value, key
 
 
 def stop_follower(cluster: Cluster) -> tuple[Node, Node]:
@@ -35,16 +16,6 @@ def stop_follower(cluster: Cluster) -> tuple[Node, Node]:
     wait_for_newest_version(leader)
     follower.kill()
     return leader, follower
-
-
-def cut_log(leader: Node) -> None:
-    """Writes until the leader has deleted the start of its log."""
-
-    def is_cut() -> bool:
-        write(leader, "filler", 1)
-        return not list(leader.data_dir.glob("wal/**/0000000000000002.log"))
-
-    wait_for("the end of the first log segments", is_cut, 60)
 
 
 @pytest.mark.slow

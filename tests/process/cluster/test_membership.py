@@ -1,64 +1,12 @@
 """Members added and removed through /v2/members while clients write."""
-import http.client
-import json
 import shutil
 import threading
 
 import pytest
 
-from cluster import UNKNOWN_OUTCOME, Answer, wait_for
+from cluster import UNKNOWN_OUTCOME, wait_for
 from load import KeyWriter, write_until_done
-
-
-@pytest.fixture
-def only_own(own):
-    if not own:
-        pytest.skip("promised beyond etcd")
-
-
-def members_call(node, method, path="", body=None, timeout=15.0):
-    connection = http.client.HTTPConnection("127.0.0.1", node.client_port, timeout=timeout)
-    try:
-        connection.request(method, "/v2/members" + path, body=json.dumps(body) if body is not None else None,
-                           headers={"Content-Type": "application/json"} if body is not None else {})
-        answer = connection.getresponse()
-        return Answer(answer.status, answer.headers, answer.read())
-    finally:
-        connection.close()
-
-
-def change(node, method, path="", body=None):
-    """A membership change; etcd refuses them (500) until all connections are 5 s old, so it is asked again."""
-    def answered():
-        answer = members_call(node, method, path, body)
-        return answer if answer.status < 500 else None
-    return wait_for(f"{method} /v2/members{path} below 500", answered, 30)
-
-
-def member_list(node):
-    return members_call(node, "GET").json["members"]
-
-
-def id_of(node, through):
-    return next(member["id"] for member in member_list(through) if node.peer_url in member["peerURLs"])
-
-
-def remove(node, through):
-    """It ends by itself."""
-    if node.process is not None:
-        node.process.may_end = True
-    answer = change(through, "DELETE", "/" + id_of(node, through))
-    assert answer.status == 204, f"removing {node}: {answer}"
-
-
-def add(cluster):
-    """Adds and starts one member, as an operator would: first the call, then the process."""
-    through = cluster.leader()
-    node = cluster.prepare_node()
-    answer = change(through, "POST", body={"peerURLs": [node.peer_url]})
-    assert answer.status == 201, f"adding a member: {answer}"
-    node.start().wait_healthy(30)
-    return node
+from v2_members import add, change, id_of, member_list, members_call, remove
 
 
 def test_a_member_is_added_and_has_the_data_and_votes(cluster):

@@ -2,24 +2,18 @@
 
 import pathlib
 import shutil
-from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, Node, wait_for
+from cluster import MakeCluster, Node, wait_for
 from command_line import Cli
 from load import KeyWriter, write_until_done
 from self_managed import SelfManaged, cluster_id_at, join_option, names_at, own_options, wait_for_reason
 from shared_name import SharedName
 
-MakeCluster = Callable[..., Cluster]
+pytestmark = pytest.mark.usefixtures("only_own")
+
 # A member counts as gone after five election timeouts.
 QUICK = ("--heartbeat-interval=50", "--election-timeout=500")
-
-
-@pytest.fixture(autouse=True)
-def only_own(own: bool) -> None:
-    if not own:
-        pytest.skip("a promise beyond etcd")
 
 
 def test_several_members_join_at_once_and_restart_with_the_same_command(make_cluster: MakeCluster) -> None:

@@ -1,13 +1,11 @@
 """Size files that are stale or damaged, and members that are down during a shrink."""
 
 import subprocess
-from collections.abc import Callable
 
-from cluster import Cluster, Node, wait_for
+from cluster import MakeCluster, Node, wait_for
 from command_line import Cli
 from self_managed import SelfManaged, names_at, own_options, wait_for_reason
 
-MakeCluster = Callable[..., Cluster]
 QUICK = ("--heartbeat-interval=50", "--election-timeout=500")
 
 

@@ -1,15 +1,12 @@
 """Options that close a part of the API, and the one that opens the metrics ports."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 from auth_clients import Grpc, Http, basic
-from cluster import Cluster, free_ports, wait_for
+from cluster import MakeCluster, free_ports, wait_for
 from command_line import Cli
 from http2_client import Http2Client
 from v3 import encode
-
-MakeCluster = Callable[..., Cluster]
 
 
 def test_the_gateway_and_the_v2_api_can_be_closed(make_cluster: MakeCluster) -> None:

@@ -14,15 +14,13 @@ import shutil
 import socket
 import struct
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import Cluster, Node, is_static, slowness, wait_for
+from cluster import MakeCluster, Node, is_static, slowness, wait_for
 from containers import NameServer, Root
-
-MakeCluster = Callable[..., Cluster]
 
 NAME_SERVICES = {
     "ubuntu": "files mdns4_minimal [NOTFOUND=return] dns mymachines",

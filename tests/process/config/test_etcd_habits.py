@@ -4,14 +4,12 @@ import base64
 import json
 import subprocess
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, wait_for
+from cluster import Cluster, MakeCluster, wait_for
 from v3 import V3
 
-MakeCluster = Callable[..., Cluster]
 REQUEST_BYTES_MAX = 1_572_864
 
 

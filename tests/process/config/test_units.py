@@ -2,14 +2,11 @@
 
 import json
 import re
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, wait_for_newest_version
+from cluster import MakeCluster, wait_for_newest_version
 from command_line import Cli
-
-MakeCluster = Callable[..., Cluster]
 
 
 def test_commands_take_times_with_units(make_cluster: MakeCluster, binary: str) -> None:

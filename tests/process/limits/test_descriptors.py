@@ -10,13 +10,9 @@ import pytest
 from cluster import established_connections, wait_for
 from v3 import V3
 
+pytestmark = pytest.mark.usefixtures("only_own")
+
 CLOSED = [numbers for count in (1, 2, 3) for numbers in itertools.combinations(range(3), count)]
-
-
-@pytest.fixture(autouse=True)
-def only_own(own):
-    if not own:
-        pytest.skip("a promise beyond etcd")
 
 
 def closing(numbers, command):

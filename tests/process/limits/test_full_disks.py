@@ -10,13 +10,12 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, MakeCluster, Node, wait_for
 from command_line import Cli
 from own_agents import OwnAgent
 from rally import RallyError, call, store
 from v3 import V3, V3Error, encode
 
-MakeCluster = Callable[..., Cluster]
 MIB = 1 << 20
 SPARE_FILE_BYTES = 8 * MIB
 LARGE = "x" * 500_000

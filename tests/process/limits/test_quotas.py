@@ -1,16 +1,13 @@
 """`rallypoint quota`, and how quotas reach all members, backups, the metrics and the doctor."""
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from auth_clients import Http, basic, error_of
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
 from rally import encode
-
-MakeCluster = Callable[..., Cluster]
 
 
 def cli_of(node: Node, **variables: str) -> Cli:

@@ -9,16 +9,14 @@ import shutil
 import socket
 import subprocess
 import threading
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 from auth_clients import Grpc, Http, error_of
-from cluster import UNKNOWN_OUTCOME, Cluster, Node, free_ports, wait_for
+from cluster import UNKNOWN_OUTCOME, Cluster, MakeCluster, Node, free_ports, wait_for
 from command_line import Cli
 from v3 import encode
 
-MakeCluster = Callable[..., Cluster]
 # These depend on the machine that runs the test, and on its load.
 OF_THIS_MACHINE = "--ignore=syncs,network,memory,disk,filesystem"
 

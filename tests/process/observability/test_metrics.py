@@ -1,9 +1,9 @@
 """What etcd's own dashboards and alerts (its "mixin") read must be there, under the same labels, and tell the truth. All but
 the last test pass on etcd, too: RALLYPOINT_BINARY=/usr/bin/etcd."""
-import re
 
 import pytest
 from cluster import wait_for
+from metrics_page import series, value
 from v3 import V3, V3Error
 
 # series -> the labels that the mixin's expressions name
@@ -28,21 +28,6 @@ MIXIN = {
     "grpc_server_handled_total": {"grpc_code", "grpc_method", "grpc_service", "grpc_type"},
     "process_resident_memory_bytes": set(),
 }
-
-
-def series(node):
-    """name -> list of (labels, value)"""
-    found = {}
-    for line in node.get("/metrics").body.decode().splitlines():
-        if line.startswith("#"):
-            continue
-        name, labels, value = re.fullmatch(r"([a-zA-Z0-9_:]+)(?:\{(.*)\})? (\S+)", line).groups()
-        found.setdefault(name, []).append((dict(re.findall(r'(\w+)="([^"]*)"', labels or "")), float(value)))
-    return found
-
-
-def value(node, name, **labels):
-    return sum(number for own, number in series(node).get(name, []) if labels.items() <= own.items())
 
 
 def test_etcds_dashboards_and_alerts_find_what_they_read(cluster):

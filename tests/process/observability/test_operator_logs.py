@@ -2,15 +2,13 @@
 
 import json
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from auth_clients import Grpc, Http, basic, error_of
-from cluster import Cluster, Node, wait_for
+from cluster import MakeCluster, Node, wait_for
 from v3 import V3, encode
 
-MakeCluster = Callable[..., Cluster]
 READY = "ready to serve client requests"
 APPLY, STATS = "apply request took too long", "request stats"
 

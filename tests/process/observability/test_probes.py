@@ -6,16 +6,14 @@ import shutil
 import signal
 import ssl
 import time
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from chains import Plan
-from cluster import Cluster, Node, wait_for
+from cluster import MakeCluster, Node, wait_for
 from command_line import Cli
 from peer_relays import PeerRelays
 
-MakeCluster = Callable[..., Cluster]
 DAY = 86400
 
 

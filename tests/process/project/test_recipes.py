@@ -9,27 +9,16 @@ import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Callable
 
 import pytest
-from cluster import ETCD, REPOSITORY, Cluster, Node, wait_for, wait_for_newest_version
+from cluster import ETCD, REPOSITORY, Cluster, MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
+from manual_recipes import MANUAL, RECIPES, commands_of
 from real_etcd import require_server
 from self_managed import SelfManaged, cluster_id_at, names_at, own_options, wait_for_reason
 from v3 import V3, V3Error
 
-MakeCluster = Callable[..., Cluster]
-PAGES = ("OPERATIONS", "BACKUPS", "MIGRATION", "DISASTERS")
-MANUAL = "".join((REPOSITORY / f"deploy/{name}.md").read_text() for name in PAGES)
-RECIPES = dict(re.findall(r"^#+ ([^\n]+)\n(?:(?!^#).)*?```sh\n(.*?)```", MANUAL, re.DOTALL | re.MULTILINE))
 START = "Start a cluster that manages its members"
-
-
-def commands_of(title: str) -> list[tuple[str, str]]:
-    """Returns each command with the letters of its machines."""
-    lines = RECIPES[title].replace("\\\n", " ").splitlines()
-    steps = [line.rsplit("# on ", 1) for line in lines]
-    return [(text.strip(), "abcde" if on == "all" else "".join(re.findall(r"\b[a-e]\b", on))) for text, on in steps]
 
 
 class Machines:

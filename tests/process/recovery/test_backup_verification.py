@@ -8,9 +8,11 @@ import dumps
 import pytest
 from cluster import REPOSITORY, Cluster
 from command_line import Cli
-from test_cli_files import member_that_sends
-from test_scheduled_backups import backups, often, wait_for_more
+from fake_snapshots import member_that_sends
+from scheduled_backups import backups, often, wait_for_more
 from v3 import V3
+
+pytestmark = pytest.mark.usefixtures("only_own")
 
 #: It has rows of most tables. It has no tally, which would catch changes of the keyspace first.
 GOOD = lzma.decompress((REPOSITORY / "tests/released/0.1.0/snapshot.xz").read_bytes())
@@ -40,12 +42,6 @@ UNDECODABLE = {
     "key without its lease": changed(b"l\x80", None),
     "no meta row": changed(b"0meta", None),
 }
-
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("etcd's binary has no sub-commands")
 
 
 @pytest.mark.parametrize("damage", UNDECODABLE)

@@ -4,10 +4,9 @@ import pathlib
 import re
 import shutil
 import socket
-from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, MakeCluster, Node, wait_for
 from command_line import Cli
 from disasters import (
     assert_one_cluster,
@@ -25,13 +24,7 @@ from disasters import (
 from load import write_until_done
 from self_managed import SelfManaged, cluster_id_at, join_option, names_at, own_options, wait_for_reason
 
-MakeCluster = Callable[..., Cluster]
-
-
-@pytest.fixture(autouse=True)
-def only_own(own: bool) -> None:
-    if not own:
-        pytest.skip("a promise beyond etcd")
+pytestmark = pytest.mark.usefixtures("only_own")
 
 
 def managed_cluster(make_cluster: MakeCluster, size: int, *options: str) -> SelfManaged:

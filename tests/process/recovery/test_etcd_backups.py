@@ -15,8 +15,8 @@ import real_etcd
 from auth_clients import BAD_TOKEN, DENIED, NO_USER, Grpc, Http, error_of
 from cluster import Cluster, Node
 from command_line import Cli
+from etcd_samples import DATABASE, KILLED
 from rally import store
-from test_from_etcd import DATABASE, KILLED
 from v3 import V3, V3Error, encode
 
 LEASES = (7, -7, 2**63 - 1)

@@ -5,17 +5,13 @@ import subprocess
 
 import pytest
 import real_etcd
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import Cluster, MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
-from test_etcd_import import OPTION, MakeCluster, check_config, contents, start_etcd
+from etcd_imports import OPTION, check_config, start_etcd
+from folder_contents import contents
 from v3 import V3
 
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("about the way from etcd")
-    real_etcd.require_server()
+pytestmark = pytest.mark.usefixtures("only_own", "needs_real_etcd")
 
 
 def put_on_all(nodes: list[Node], key: str, value: str) -> None:

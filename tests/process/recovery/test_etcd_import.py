@@ -1,70 +1,24 @@
 """--import-etcd-data on directories that a real etcd has left. ETCD_BIN chooses etcd's version (real_etcd.py)."""
 
 import fcntl
-import hashlib
 import os
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import real_etcd
-from cluster import ETCD, Cluster, Node, request, wait_for
+from cluster import ETCD, Cluster, MakeCluster, Node, request, wait_for
 from command_line import Cli
-from test_restore import alone, restore
+from etcd_imports import OPTION, check_config, check_refused, remove_ours, start_etcd, with_etcds_data
+from folder_contents import contents
+from restores import alone, restore
 from v3 import V3, V3Error
 
-MakeCluster = Callable[..., Cluster]
-OPTION = "--import-etcd-data"
+pytestmark = pytest.mark.usefixtures("only_own", "needs_real_etcd")
+
 IMPORTED = '"imported the data of etcd"'
-QUICK = ("--heartbeat-interval=20", "--election-timeout=200")
-
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("about the way from etcd")
-    real_etcd.require_server()
-
-
-def start_etcd(node: Node, *more: str, server: str = real_etcd.SERVER) -> Node:
-    words = [word for word in node.arguments()[1:] if word not in ("--enable-v2", OPTION)]
-    node.start([server, *words, *QUICK, *more]).process.may_end = True
-    return node
-
-
-def with_etcds_data(make_cluster: MakeCluster) -> Node:
-    node = make_cluster(1, OPTION, start=False).nodes[0]
-    V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
-    node.terminate(60)
-    return node
-
-
-def contents(folder: Path) -> dict[Path, object]:
-    return {
-        path.relative_to(folder): (path.stat().st_mtime_ns, hashlib.md5(path.read_bytes()).digest())
-        for path in folder.rglob("*")
-        if path.is_file()
-    }
-
-
-def check_config(node: Node) -> tuple[int, str]:
-    done = subprocess.run([*node.arguments(), "--check-config"], check=False, capture_output=True, text=True)
-    return done.returncode, done.stdout
-
-
-def check_refused(node: Node, text: str) -> None:
-    code, said = check_config(node)
-    assert code == 1 and text in said, said
-    assert node.start().wait_ended_by_itself(30) == 1 and text in node.log_tail(1), node.log_tail()
-
-
-def remove_ours(node: Node, *kept: str) -> None:
-    node.kill()
-    for path in node.data_dir.iterdir():
-        if path.name not in ("member", "etcd-member", *kept):
-            shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
 def count_imports(cluster: Cluster) -> list[int]:

@@ -12,30 +12,13 @@ from pathlib import Path
 
 import pytest
 import real_etcd
-from cluster import Node, wait_for, wait_for_newest_version
-from command_line import Cli
-from test_etcd_import import (
-    OPTION,
-    MakeCluster,
-    check_config,
-    check_refused,
-    contents,
-    remove_ours,
-    start_etcd,
-    with_etcds_data,
-)
+from cluster import MakeCluster, Node, wait_for, wait_for_newest_version
+from disasters import cli_of
+from etcd_imports import OPTION, check_config, check_refused, remove_ours, start_etcd, with_etcds_data
+from folder_contents import contents
 from v3 import V3
 
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("about the way from etcd")
-    real_etcd.require_server()
-
-
-def cli_of(node: Node) -> Cli:
-    return Cli(node.cluster.binary, node.client_url)
+pytestmark = pytest.mark.usefixtures("only_own", "needs_real_etcd")
 
 
 def value_after_start(node: Node) -> str:

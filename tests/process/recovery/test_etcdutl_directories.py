@@ -5,28 +5,22 @@ import re
 import shutil
 import subprocess
 import tarfile
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import real_etcd
-from cluster import TESTDATA, Cluster, Node, wait_for
+from cluster import TESTDATA, MakeCluster, Node, wait_for
 from command_line import Cli
+from folder_contents import contents
 from rally import store
-from test_etcd_import import contents
-from test_restore import alone, restore
+from restores import alone, restore
 from v3 import V3, V3Error
 
-MakeCluster = Callable[..., Cluster]
+pytestmark = pytest.mark.usefixtures("only_own")
+
 # etcdutl 3.7.1 restored a backup of revision 3 with --bump-revision 1000 --mark-compacted, which Debian's etcd lacks.
 # Most zeros at the end of its log are cut off.
 BUMPED = TESTDATA / "etcdutl-bumped.tar.gz"
-
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("about Rallypoint's backups")
 
 
 @pytest.fixture

@@ -12,23 +12,18 @@ import fcntl
 import gzip
 import random
 import shutil
-import subprocess
 import tarfile
 
 import pytest
-from cluster import TESTDATA
-from test_startup import check_refused, run_to_end, single
+from etcd_samples import DATABASE, KILLED
+from folder_contents import content
+from refused_starts import check_refused, run_to_end, single
+from restores import restore_without_token
 from v3 import V3, V3Error
 
-DATABASE = TESTDATA / "etcd-3.4.23.db.gz"
-KILLED = DATABASE.with_name("etcd-3.4.23-killed.tar.xz")
+pytestmark = pytest.mark.usefixtures("only_own")
+
 DIGEST_BYTES = 32  # behind what was saved; the file of a running etcd has none
-
-
-@pytest.fixture(autouse=True)
-def only_own(own):
-    if not own:
-        pytest.skip("about the way from etcd")
 
 
 @pytest.fixture
@@ -40,10 +35,6 @@ def etcds_data(tmp_path):
     (member / "snap" / "db").write_bytes(gzip.decompress(DATABASE.read_bytes())[:-DIGEST_BYTES])
     (member / "wal" / "0000000000000000-0000000000000000.wal").write_bytes(bytes(1000))
     return tmp_path / "etcd"
-
-
-def content(directory):
-    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file() and path.name != "LOCK"}
 
 
 @pytest.mark.parametrize("below", ["", "member"])
@@ -84,7 +75,7 @@ def test_a_directory_whose_identity_was_lost_is_not_begun_anew(make_cluster, tmp
     before = content(node.data_dir)
     check_refused(node.arguments(), str(node.data_dir / "identity"))
     (tmp_path / "etcd.db").write_bytes(gzip.decompress(DATABASE.read_bytes()))
-    assert "identity is missing" in restore(node, tmp_path / "etcd.db").stderr
+    assert "identity is missing" in restore_without_token(node, tmp_path / "etcd.db").stderr
     assert content(node.data_dir) == before
     (node.data_dir / "identity").write_bytes(identity)
     node.start().wait_healthy()
@@ -94,33 +85,12 @@ def test_a_directory_whose_identity_was_lost_is_not_begun_anew(make_cluster, tmp
 def test_a_state_without_identity_and_log_is_not_deleted(make_cluster, tmp_path):
     node = make_cluster(1, start=False).nodes[0]
     (tmp_path / "etcd.db").write_bytes(gzip.decompress(DATABASE.read_bytes()))
-    assert restore(node, tmp_path / "etcd.db").returncode == 0
+    assert restore_without_token(node, tmp_path / "etcd.db").returncode == 0
     (node.data_dir / "identity").unlink()
     shutil.rmtree(node.data_dir / "wal")
     before = content(node.data_dir)
     check_refused(node.arguments(), "holds the state of a member")
     assert content(node.data_dir) == before
-
-
-def restore(node, file):
-    return subprocess.run(
-        [
-            node.cluster.binary,
-            "snapshot",
-            "restore",
-            str(file),
-            "--data-dir",
-            str(node.data_dir),
-            "--name",
-            node.name,
-            "--initial-advertise-peer-urls",
-            node.peer_url,
-        ],
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
 
 
 @pytest.mark.parametrize("saved", [True, False])
@@ -130,7 +100,7 @@ def test_etcds_keys_come_with_revisions_history_and_leases(make_cluster, etcds_d
     if saved:
         file = tmp_path / "saved.db"
         file.write_bytes(gzip.decompress(DATABASE.read_bytes()))
-    said = restore(node, file)
+    said = restore_without_token(node, file)
     assert said.returncode == 0, said.stderr
     node.start().wait_healthy()
     store = V3(node)
@@ -162,20 +132,20 @@ def test_a_database_in_use_is_refused(make_cluster, etcds_data):
     node = make_cluster(1, start=False).nodes[0]
     with open(etcds_data / "member/snap/db", "rb") as held:
         fcntl.flock(held, fcntl.LOCK_EX)  # as etcd does
-        said = restore(node, held.name)
+        said = restore_without_token(node, held.name)
     assert said.returncode == 1 and "in use by a running etcd" in said.stderr
-    assert restore(node, etcds_data / "member/snap/db").returncode == 0
+    assert restore_without_token(node, etcds_data / "member/snap/db").returncode == 0
 
 
 def test_writes_that_etcd_had_only_in_its_log_are_not_left_behind_silently(make_cluster, tmp_path):
     with tarfile.open(KILLED) as archive:
         archive.extractall(tmp_path)
     node = make_cluster(1, start=False).nodes[0]
-    said = restore(node, tmp_path / "member/snap/db")
+    said = restore_without_token(node, tmp_path / "member/snap/db")
     assert said.returncode == 1 and "lacks the last 12 writes" in said.stderr and "stop it with SIGTERM" in said.stderr
     copy = tmp_path / "copy.db"
     copy.write_bytes((tmp_path / "member/snap/db").read_bytes())
-    assert restore(node, copy).returncode == 0
+    assert restore_without_token(node, copy).returncode == 0
     node.start().wait_healthy()
     assert len(V3(node).range("\0", "\0")) == 5
 
@@ -191,7 +161,7 @@ def test_a_damaged_database_ends_in_a_message(make_cluster, etcds_data, tmp_path
             bad[chance.randrange(32, len(bad))] = chance.choice([0, 1, 0xFF, chance.randrange(256)])
         (tmp_path / "bad").write_bytes(bad)
         node = make_cluster(1, start=False).nodes[0]
-        said = restore(node, tmp_path / "bad")
+        said = restore_without_token(node, tmp_path / "bad")
         assert said.returncode in (0, 1), f"number {number}: {said}"
         refused += said.returncode
     assert refused > 20

@@ -4,11 +4,10 @@ import pathlib
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, MakeCluster, Node, wait_for
 from disasters import (
     assert_one_cluster,
     cli_of,
@@ -23,15 +22,9 @@ from disasters import (
 )
 from load import write_until_done
 from self_managed import cluster_id_at, names_at, own_options, wait_for_reason
-from test_membership import add, change, remove
+from v2_members import add, change, remove
 
-MakeCluster = Callable[..., Cluster]
-
-
-@pytest.fixture(autouse=True)
-def only_own(own: bool) -> None:
-    if not own:
-        pytest.skip("a promise beyond etcd")
+pytestmark = pytest.mark.usefixtures("only_own")
 
 
 # ---- Founding

@@ -16,18 +16,12 @@ import subprocess
 import pytest
 from cluster import Node, slowness, wait_for
 from load import about_data
-from test_startup import run_to_end
+from refused_starts import run_to_end
 from v3 import V3, V3Error, encode
 
 pytestmark = pytest.mark.usefixtures("only_own")
 # Without this, the allocator holds address space in reserve, which a limit would not reach.
 NO_RESERVE = "retain:false"
-
-
-@pytest.fixture
-def only_own(own: bool) -> None:
-    if not own:
-        pytest.skip("a promise beyond etcd")
 
 
 def find_step(node: Node, text: bytes) -> tuple[int, int]:

@@ -7,16 +7,12 @@ from pathlib import Path
 
 import pytest
 import real_etcd
-from cluster import Node, free_ports, wait_for
+from cluster import MakeCluster, Node, free_ports, wait_for
 from command_line import Cli
-from test_etcd_import import MakeCluster, check_config, check_refused
+from etcd_imports import check_config, check_refused
 from v3 import V3
 
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("about Rallypoint's start")
+pytestmark = pytest.mark.usefixtures("only_own")
 
 
 def wipe(node: Node) -> None:

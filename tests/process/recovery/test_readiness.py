@@ -5,18 +5,13 @@ import socket
 
 import pytest
 from cluster import Node, wait_for
-from command_line import Cli
+from disasters import cli_of
+from folder_contents import content
 from load import about_data
-from test_from_etcd import content, restore
+from restores import restore_without_token
 from v3 import UNAVAILABLE, V3, V3Error
 
 pytestmark = pytest.mark.usefixtures("only_own")
-
-
-@pytest.fixture
-def only_own(own: bool) -> None:
-    if not own:
-        pytest.skip("a promise beyond etcd")
 
 
 def start_until_port_opens(node: Node) -> None:
@@ -26,10 +21,6 @@ def start_until_port_opens(node: Node) -> None:
 
     node.start()
     wait_for("the port opens", is_open, 20)
-
-
-def cli_of(node: Node) -> Cli:
-    return Cli(node.cluster.binary, node.client_url)
 
 
 def enable_authentication(node: Node) -> None:
@@ -100,22 +91,22 @@ def test_a_wiped_member_sends_its_clients_to_other_members(cluster, tmp_path):
     assert (node.get("/livez").status, node.get("/readyz/serializable_read").status) == (200, 503)
     node.kill()
     stranger = cluster.prepare_node()
-    assert "had not received the cluster's data" in restore(stranger, node.data_dir).stderr
+    assert "had not received the cluster's data" in restore_without_token(stranger, node.data_dir).stderr
 
 
 def test_a_stopped_member_is_restored_with_the_unconfirmed_end_of_its_log(make_cluster):
     old = make_cluster(3)
     survivor = old.nodes[0]
     new = make_cluster(1, start=False).nodes[0]
-    assert "stop that member first" in restore(new, survivor.data_dir).stderr
+    assert "stop that member first" in restore_without_token(new, survivor.data_dir).stderr
     V3(survivor).put("k", "secret")
     enable_authentication(survivor)
     for member in old.nodes:
         member.kill()
     before = content(survivor.data_dir)
-    assert "it has no file 'identity'" in restore(new, survivor.data_dir / "wal").stderr
-    assert "lies within the source" in restore(new, f"{new.data_dir.parent}/").stderr
-    done = restore(new, survivor.data_dir)
+    assert "it has no file 'identity'" in restore_without_token(new, survivor.data_dir / "wal").stderr
+    assert "lies within the source" in restore_without_token(new, f"{new.data_dir.parent}/").stderr
+    done = restore_without_token(new, survivor.data_dir)
     assert done.returncode == 0, done.stderr
     assert content(survivor.data_dir) == before
     assert not (new.data_dir / "restore.part").exists()

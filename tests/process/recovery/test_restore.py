@@ -4,18 +4,15 @@ import subprocess
 
 import pytest
 
-from cluster import Node, free_ports, wait_for
-from test_membership import add, change
-from test_v3 import etcdctl
+from cluster import wait_for
+from installed_etcdctl import etcdctl
+from restores import alone, rename, restore
+from v2_members import add, change
 from v3 import V3, V3Error
 
+pytestmark = pytest.mark.usefixtures("only_own")
+
 FULL_LEASE_SECONDS = 300
-
-
-@pytest.fixture(autouse=True)
-def only_own(own):
-    if not own:
-        pytest.skip("etcd restores with a program of its own")
 
 
 @pytest.fixture
@@ -38,25 +35,6 @@ def saved(cluster, tmp_path):
     digest = one.hash_kv(0)
     one.put("later", "not in it")
     return path, revision, digest, lease
-
-
-def restore(cluster, path, node):
-    arguments = [cluster.binary, "snapshot", "restore", str(path), "--data-dir", str(node.data_dir), "--name", node.name,
-                 "--initial-advertise-peer-urls", node.peer_url, "--initial-cluster-token", cluster.token]
-    return subprocess.run(arguments, capture_output=True, text=True, timeout=60)
-
-
-def alone(cluster, name):
-    """A member of a cluster of its own, with an empty directory."""
-    client_port, peer_port = free_ports(2)
-    return rename(Node(cluster, 1, client_port, peer_port), name)
-
-
-def rename(node, name):
-    """So that its directory is not that of a member of the lost cluster."""
-    node.name = name
-    node.data_dir, node.log_path = node.cluster.base / name, node.cluster.base / f"{name}.log"
-    return node
 
 
 def test_a_survivor_that_restarts_without_a_quorum_still_has_the_data(cluster, tmp_path):

@@ -2,17 +2,15 @@
 
 import gzip
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, MakeCluster, Node, wait_for
 from command_line import Cli
 from disasters import wait_for_status
-from test_membership import add
+from v2_members import add
 from v3 import V3
 
-MakeCluster = Callable[..., Cluster]
 RESTORED = '"restored a backup"'
 
 

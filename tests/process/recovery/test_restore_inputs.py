@@ -14,13 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import Cluster, is_etcd
+from cluster import Cluster, MakeCluster, is_etcd
 from command_line import Cli
-from test_cli_files import dump_without_data, member_that_sends, saved
-from test_restore import alone
+from fake_snapshots import dump_without_data, member_that_sends, saved
+from restores import alone
 from v3 import V3, V3Error
 
-MakeCluster = Callable[..., Cluster]
 Run = Callable[..., "subprocess.CompletedProcess[bytes]"]
 REVISION = 5
 

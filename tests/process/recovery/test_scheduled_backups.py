@@ -1,44 +1,16 @@
 """Real members save backups by themselves. tests/server/lifecycle/backups/backup_schedule_test.cc has the rules in detail."""
 
-import re
 import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from cluster import Cluster, Node, wait_for
+from cluster import Cluster, MakeCluster, wait_for
 from command_line import Cli
-from test_restore import alone, restore
+from restores import alone, restore
+from scheduled_backups import age, backups, often, wait_for_more
 from v3 import V3
 
-MakeCluster = Callable[..., Cluster]
-NAME = re.compile(r"backup-\d{8}T\d{6}Z-([0-9a-f]+)-(\d+)\.db")
-
-
-@pytest.fixture(autouse=True)
-def only_ours(own: bool) -> None:
-    if not own:
-        pytest.skip("etcd schedules no backups")
-
-
-def often(folder: Path, keep: int = 2) -> list[str]:
-    return ["--backup-dir", str(folder), "--backup-interval", "1s", "--backup-keep", str(keep)]
-
-
-def backups(folder: Path, cluster_id: str | None = None) -> dict[int, Path]:
-    found = ((NAME.fullmatch(path.name), path) for path in folder.glob("*"))
-    return {int(match[2]): path for match, path in found if match and cluster_id in (None, match[1])}
-
-
-def wait_for_more(folder: Path, count: int, cluster_id: str | None = None) -> None:
-    wanted = max(backups(folder, cluster_id), default=0) + count
-    wait_for(f"backup {wanted}", lambda: max(backups(folder, cluster_id), default=0) >= wanted, 60)
-
-
-def age(node: Node) -> float:
-    match = re.search(r"^rallypoint_backup_age_seconds (\S+)$", node.get("/metrics").body.decode(), re.MULTILINE)
-    assert match
-    return float(match[1])
+pytestmark = pytest.mark.usefixtures("only_own")
 
 
 def value_in_newest(cluster: Cluster, folder: Path, key: str) -> str:

@@ -14,37 +14,7 @@ import pytest
 
 from cluster import UNKNOWN_OUTCOME, free_ports, is_static, request, slowness, wait_for
 from load import KeyWriter
-
-
-def run_to_end(command, seconds=10.0, **options):
-    """Starts a process that should refuse to; returns (exit status, what it said). Still running = AssertionError."""
-    try:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=seconds, stdin=subprocess.DEVNULL, **options)
-    except subprocess.TimeoutExpired as error:
-        said = (error.stdout or b"") + (error.stderr or b"")
-        raise AssertionError(f"it runs instead of refusing: {' '.join(command)}\n{said[-2000:]}") from None
-    return done.returncode, done.stdout + done.stderr
-
-
-def check_refused(command, *words):
-    """Non-zero, quickly, and the message names each of the words."""
-    status, said = run_to_end(command)
-    assert status not in (0, -6, -11), f"ended with {status}: {said[-1000:]}"
-    for word in words:
-        assert word.lower() in said.lower(), f"the error does not name {word!r}:\n{said[-2000:]}"
-
-
-def single(binary, directory, *arguments, name="default"):
-    client, peer = free_ports(2)
-    return [binary, "--name", name, "--data-dir", str(directory), "--enable-v2",
-            "--listen-client-urls", f"http://127.0.0.1:{client}", "--advertise-client-urls", f"http://127.0.0.1:{client}",
-            "--listen-peer-urls", f"http://127.0.0.1:{peer}", *arguments]
-
-
-@pytest.fixture
-def only_own(own):
-    if not own:
-        pytest.skip("a promise beyond etcd")
+from refused_starts import check_refused, single
 
 
 def test_a_second_process_on_a_data_directory_is_refused(make_cluster, only_own):

@@ -9,8 +9,8 @@ import dumps
 import pytest
 import real_etcd
 from cluster import Cluster, Node, wait_for
-from test_metrics import value
-from test_restore import alone, restore
+from metrics_page import value
+from restores import alone, restore
 from v3 import V3, V3Error
 
 ADVICE = "move the data directory away"

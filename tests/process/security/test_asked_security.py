@@ -3,15 +3,13 @@
 import shlex
 import shutil
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, Node, wait_for
+from cluster import MakeCluster, Node, wait_for
 from command_line import Cli
 
-MakeCluster = Callable[..., Cluster]
 CHEAP = "--bcrypt-cost=4"
 TLS = "listen-client-urls: https://127.0.0.1:1\nauto-tls: true\n"
 

@@ -1,16 +1,14 @@
 """--root-password-file and --metrics-password-file."""
 
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from auth_clients import Http, basic
-from cluster import UNKNOWN_OUTCOME, Cluster, Node, free_ports, wait_for
+from cluster import UNKNOWN_OUTCOME, MakeCluster, Node, free_ports, wait_for
 from command_line import Cli
 from tcpstore import ADD, Closed, TcpStoreClient, number, text
 
-MakeCluster = Callable[..., Cluster]
 CHEAP = ("--bcrypt-cost", "4")
 
 

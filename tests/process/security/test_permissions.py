@@ -12,29 +12,15 @@ from typing import Any
 
 import pytest
 from cluster import TESTDATA, Cluster, Node, slowness, wait_for
-from test_from_etcd import restore
-from v3 import V3, V3Error, encode, post_json
+from logins import RALLY, Login, enable_authentication
+from restores import restore_without_token
+from v3 import V3, V3Error, encode
+
+pytestmark = pytest.mark.usefixtures("only_own")
 
 # From etcd 3.4.23 with authentication on: the users root and ann, whose passwords are their names. Ann may read the
 # prefix a/. The key a/1 has a lease of 5000 s.
 ETCD_DATABASE = TESTDATA / "etcd-3.4.23-users.db.gz"
-RALLY = "/rallypoint/v1"
-PREFIXES = ("/a/", "/rallypoint/jobs/a-")
-
-
-@pytest.fixture(autouse=True)
-def only_own(own: bool) -> None:
-    if not own:
-        pytest.skip("etcd has other rules")
-
-
-class Login:
-    def __init__(self, node: Node, name: str, password: str = "") -> None:
-        self.port = node.client_port
-        self.token = V3(node).post("/auth/authenticate", {"name": name, "password": password or name})["token"]
-
-    def post(self, path: str, **body: Any) -> Any:
-        return post_json(self.port, path, body, {"Authorization": self.token}, 15, V3Error)
 
 
 @contextlib.contextmanager
@@ -42,19 +28,6 @@ def open_call(node: Node, path: str, credentials: str, body: Any = None) -> Iter
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.client_port, timeout=15)) as connection:
         connection.request("POST" if body else "GET", path, body and json.dumps(body), {"Authorization": credentials})
         yield connection
-
-
-def enable_authentication(node: Node) -> None:
-    store = V3(node)
-    for name in ("root", "ann"):
-        store.post("/auth/user/add", {"name": name, "password": name})
-        store.post("/auth/role/add", {"name": name})
-        store.post("/auth/user/grant", {"user": name, "role": name})
-    for prefix in PREFIXES:
-        end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-        permission = {"permType": "READWRITE", "key": encode(prefix), "range_end": encode(end)}
-        store.post("/auth/role/grant", {"name": "ann", "perm": permission})
-    store.post("/auth/enable")
 
 
 @pytest.fixture
@@ -186,7 +159,7 @@ def test_a_lost_root_password_is_reset_by_a_file(node: Node) -> None:
 def test_etcds_users_are_restored(make_cluster: Callable[..., Cluster], tmp_path: pathlib.Path) -> None:
     node = make_cluster(1, start=False).nodes[0]
     (tmp_path / "saved.db").write_bytes(gzip.decompress(ETCD_DATABASE.read_bytes()))
-    assert restore(node, tmp_path / "saved.db").returncode == 0
+    assert restore_without_token(node, tmp_path / "saved.db").returncode == 0
     node.start().wait_healthy()
     with pytest.raises(V3Error, match="user name is empty"):
         V3(node).get("a/1")

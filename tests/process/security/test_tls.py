@@ -15,24 +15,12 @@ import pytest
 from certificates import Certificates
 from cluster import Cluster, free_ports, request, wait_for
 from grpc_client import GrpcConnection, field
+from openssl_ca import NEW_KEY, openssl, sign
 from tcpstore import PING, VALIDATE, TcpStoreClient
+from tls_connections import connect
 from v3 import V3
 
 WITHOUT_CLIENT_CERTIFICATES = ["--trusted-ca-file=", "--client-crl-file=", "--client-cert-auth=false"]
-CA_CONFIG = """
-[ca]
-default_ca = ca
-database = index
-new_certs_dir = .
-rand_serial = yes
-default_md = sha256
-default_days = 1
-copy_extensions = copy
-policy = policy
-[policy]
-commonName = supplied
-"""
-NEW_KEY = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
 
 
 def run(*command: str, text: str = "") -> str:
@@ -40,32 +28,8 @@ def run(*command: str, text: str = "") -> str:
     return (done.stdout + done.stderr).decode(errors="replace")
 
 
-def openssl(directory: pathlib.Path, arguments: str) -> None:
-    subprocess.run(["openssl", *arguments.split()], cwd=directory, check=True)
-
-
 def self_sign(directory: pathlib.Path, name: str) -> None:
     openssl(directory, f"req -x509 {NEW_KEY} -subj /CN={name} -keyout {name}.key -out {name}.crt")
-
-
-def sign(directory: pathlib.Path, name: str, options: str = "", extension: str = "", ca: str = "ca") -> None:
-    """Makes a certificate of a kind that `rallypoint certs` does not."""
-    (directory / "config").write_text(CA_CONFIG)
-    (directory / "index").write_text("")
-    extension = extension or "subjectAltName=IP:127.0.0.1"
-    openssl(directory, f"req -new {NEW_KEY} -subj /CN={name} -addext {extension} -keyout {name}.key -out request")
-    openssl(
-        directory, f"ca -batch -config config -cert {ca}.crt -keyfile {ca}.key -in request -out {name}.crt {options}"
-    )
-
-
-def connect(node: Any, context: ssl.SSLContext | None = None, session: ssl.SSLSession | None = None) -> ssl.SSLSocket:
-    """Returns a connection on which one request was answered."""
-    plain = socket.create_connection(("127.0.0.1", node.client_port), 20)
-    connection = (context or node.tls).wrap_socket(plain, server_hostname="127.0.0.1", session=session)
-    connection.sendall(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
-    assert connection.recv(4096).startswith(b"HTTP/1.1 200")
-    return connection
 
 
 def s_client(node: Any, *options: str) -> str:

@@ -13,7 +13,8 @@ from certificates import Certificates
 from cluster import Cluster, free_ports, wait_for
 from cryptography import x509
 from grpc_client import GrpcConnection, field
-from test_tls import connect, openssl, sign
+from openssl_ca import openssl, sign
+from tls_connections import connect
 
 
 def wait_closed(link: socket.socket) -> None:

@@ -10,7 +10,7 @@ from load import about_data
 from own_agents import OwnAgent, in_one_round
 from rally import call
 from tcpstore import TcpStoreClient
-from test_tcpstore import run_torch
+from torch_scripts import run_torch
 
 SHORT_HEARTBEAT = ("--heartbeat-ms", "12000", "--last-call-ms", "10000")
 

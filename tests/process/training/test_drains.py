@@ -4,24 +4,14 @@ import json
 import pathlib
 import signal
 import subprocess
-from collections.abc import Callable
 from typing import Any
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, Node, wait_for, wait_for_newest_version
+from cluster import MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
 from rally import call
 from saving_job import SavingJob
-
-MakeCluster = Callable[..., Cluster]
-
-
-@pytest.fixture
-def member(make_cluster: MakeCluster) -> Node:
-    node = make_cluster(1).nodes[0]
-    wait_for_newest_version(node)
-    return node
 
 
 @pytest.fixture

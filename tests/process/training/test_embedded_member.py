@@ -4,13 +4,10 @@ import pathlib
 import signal
 import subprocess
 import time
-from collections.abc import Callable
 
 import pytest
-from cluster import Cluster, Node
+from cluster import Cluster, MakeCluster, Node
 from disasters import wipe
-
-MakeCluster = Callable[..., Cluster]
 
 
 def embed(node: Node) -> None:

@@ -2,16 +2,13 @@
 
 import json
 import re
-from collections.abc import Callable
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, wait_for
+from cluster import MakeCluster, wait_for
 from command_line import Cli
 from rally import RallyError, call
 from scripted_job import ScriptedJob
-
-MakeCluster = Callable[..., Cluster]
 
 
 def test_a_job_is_explained_from_its_wait_to_its_end(make_cluster: MakeCluster, binary: str) -> None:

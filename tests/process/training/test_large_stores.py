@@ -8,8 +8,8 @@ from cluster import Cluster, Node, free_ports, wait_for, wait_for_newest_version
 from command_line import Cli
 from rally import call, decode, store
 from real_etcd import cluster_version
+from restores import alone, restore
 from tcpstore import TcpStoreClient
-from test_restore import alone, restore
 
 NAMES = [b"key/%060d" % i for i in range(20_000)]
 

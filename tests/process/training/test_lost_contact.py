@@ -2,69 +2,19 @@
 
 import contextlib
 import socket
-import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 from auth_clients import Http
-from cluster import Cluster, Node, free_ports, wait_for, wait_for_newest_version
+from cluster import Cluster, MakeCluster, Node, wait_for, wait_for_newest_version
 from disasters import cli_of, recover, restore, save, wipe
 from own_agents import OwnAgent, in_one_round
 from rally import call
+from switching_proxy import Proxy
 from tcpstore import TcpStoreClient
 
-MakeCluster = Callable[..., Cluster]
 Start = Callable[..., list[OwnAgent]]
-
-
-class Proxy:
-    """Forwards connections to `target`, and closes them while that is None."""
-
-    def __init__(self, target: Node | None) -> None:
-        self._target = target
-        self.client_port = free_ports(1)[0]
-        self._listener = socket.create_server(("127.0.0.1", self.client_port))
-        self._connections: list[socket.socket] = []
-        threading.Thread(target=self._accept, daemon=True).start()
-
-    def switch_to(self, target: Node | None) -> None:
-        self._target = target
-        for connection in list(self._connections):
-            with contextlib.suppress(OSError):
-                connection.shutdown(socket.SHUT_RDWR)
-
-    def close(self) -> None:
-        self._listener.shutdown(socket.SHUT_RDWR)
-        self.switch_to(None)
-        for connection in (self._listener, *self._connections):
-            connection.close()
-
-    def _accept(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client = self._listener.accept()[0]
-                if (target := self._target) is None:
-                    client.close()
-                    continue
-                member = socket.create_connection(("127.0.0.1", target.client_port))
-                self._connections += [client, member]
-                for ends in ((client, member), (member, client)):
-                    threading.Thread(target=self._copy, args=ends, daemon=True).start()
-
-    @staticmethod
-    def _copy(source: socket.socket, sink: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                sink.sendall(data)
-            sink.shutdown(socket.SHUT_RDWR)
-
-
-@pytest.fixture
-def member(make_cluster: MakeCluster) -> Node:
-    node: Node = make_cluster(1).nodes[0]
-    wait_for_newest_version(node)
-    return node
 
 
 @pytest.fixture

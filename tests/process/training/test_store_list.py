@@ -6,8 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from cluster import Cluster
+from logins import RALLY, Login, enable_authentication
 from rally import call, encode, store
-from test_permissions import RALLY, Login, enable_authentication
 
 
 def store_list(cluster: Cluster, *arguments: str) -> str:

@@ -6,7 +6,6 @@ import pathlib
 import socket
 import subprocess
 import sys
-import textwrap
 import threading
 import time
 
@@ -17,7 +16,7 @@ from load import about_data
 from own_agents import OwnAgent, in_one_round
 from rally import call
 from tcpstore import ADD, BARRIER, CHECK, GET, PING, SET, WAIT, Closed, TcpStoreClient, keys, number, text
-from torch_job import PYTHON, lacks_libuv
+from torch_scripts import run_torch, torch_command
 
 POLLING_WORKERS = pathlib.Path(__file__).resolve().parents[2] / "support" / "polling_workers.py"
 
@@ -30,23 +29,6 @@ def stores(make_cluster):
         node.tcpstore_port = port
         node.more_arguments = ["--listen-tcpstore-urls", f"job=tcp://127.0.0.1:{port}"]
     return cluster.start()
-
-
-WITHOUT_LIBUV = """
-import functools, sys, torch.distributed as dist
-dist.TCPStore = sys.modules["torch.distributed.rendezvous"].TCPStore = functools.partial(dist.TCPStore, use_libuv=False)
-"""
-
-
-def torch_command(script):
-    return [PYTHON, "-c", (WITHOUT_LIBUV if lacks_libuv() else "") + textwrap.dedent(script)]
-
-
-def run_torch(script, *arguments, seconds=60, **environment):
-    done = subprocess.run([*torch_command(script), *map(str, arguments)], capture_output=True, text=True,
-                          timeout=seconds, env=dict(os.environ, OMP_NUM_THREADS="1", **environment))
-    assert done.returncode == 0, done.stderr
-    return done.stdout
 
 
 def test_every_message_of_new_clients(stores):
