@@ -1,8 +1,9 @@
-# The table of all tests. CTest and tests/run both read it. A part is a subject, and a check is one command of a part.
+# The table of all tests. CTest and tests/run both read it. A part is a group of tests, and a check is one command of a part.
 #
 # rally_part(NAME "line of the help" [PRESET name] [TARGETS ...] [NEEDS ...] [ENV ...] [BACKGROUND]) sets these for the checks below it.
 # rally_check(NAME TIER COST [options] COMMAND ... | PYTEST ...) registers a test of CTest, with its part, tier and needs as labels.
 #   TIER     `default` runs in tests/run, `ci` is added by .ci/run, and `extra` runs only with its part or with `all`.
+#            `named` repeats tests of other checks, so it runs only with its part.
 #   COST     is the rough time in seconds on 2 cores. CTest starts the dearest checks first.
 #   PRESET   is the build that has the check. The default is `release`, which includes a build without a preset.
 #            Where Debian's packages cannot be used, tests/run runs the checks of `release` in the build `conda`.
@@ -26,6 +27,12 @@ math(EXPR process_jobs "${cores} + 3")
 if(process_jobs GREATER 16)  # Each job holds blocks of ports, and all share one disk.
   set(process_jobs 16)
 endif()
+
+# The part process:NAME runs the folder tests/process/NAME. The further arguments are needs.
+function(rally_subject name help cost)
+  rally_part(process:${name} "${help}" PRESET dev TARGETS rallypoint rallypoint_c test_drivers NEEDS torch etcd ${ARGN})
+  rally_check(process-${name} named ${cost} PYTEST tests/process/${name} --jobs ${process_jobs})
+endfunction()
 
 function(unit_checks prefix tier left_out)  # The further arguments are the programs.
   set(cost 30)
@@ -69,6 +76,16 @@ endfunction()
 rally_part(process "* real members: kill -9, bad input, full disks, old data, and the move from etcd" TARGETS product NEEDS torch etcd)
 rally_check(process default 400 PYTEST tests/process tests/released -m "not slow" --jobs ${process_jobs})
 rally_check(process-slow ci 100 NEEDS shells PYTEST tests/process tests/released -m slow --jobs ${process_jobs})
+rally_subject(api "etcd's v3 API and our own services, over gRPC and HTTP" 40)
+rally_subject(cli "the client commands" 60 shells)
+rally_subject(cluster "replication, failover and changes of the members" 70)
+rally_subject(config "options, and the systems that a member runs on" 30)
+rally_subject(limits "bad input, slow clients, quotas, and a lack of memory, disk or descriptors" 50)
+rally_subject(observability "metrics, logs, probes and the doctor" 30)
+rally_subject(project "the manuals, the scripts and the test harness" 50)
+rally_subject(recovery "starts, lost data, backups, restores, and the move from etcd" 120)
+rally_subject(security "TLS, users, permissions and the audit log" 50)
+rally_subject(training "runs, jobs, agents and worker stores" 70)
 
 rally_part(clients "* the Python package, the plug-in and the C++ client" TARGETS product NEEDS torch)
 rally_check(clients-sample default 30 PYTEST ${plug_in} tests/client/cpp -m sample)

@@ -45,6 +45,13 @@ def read_table() -> list[Check]:
     return checks
 
 
+def choose(checks: Iterable[Check], labels: Sequence[str]) -> list[Check]:
+    """Returns the checks that these arguments of tests/run ask for."""
+    if "all" in labels:
+        return [check for check in checks if "named" not in check.labels]
+    return [check for check in checks if set(check.labels) & set(labels or ["default"])]
+
+
 def distinct(lists: Iterable[Iterable[str]]) -> list[str]:
     return list(dict.fromkeys(item for items in lists for item in items))
 
@@ -222,10 +229,10 @@ class Run:
         minutes, seconds = divmod(round(time.monotonic() - self.began), 60)
         heading(f"summary, {minutes} min {seconds} s")
         results = [result for row in self.results.values() for result in row]
-        print(f"   {'':15}{'passed':>7}{'seconds':>9}{'CPU seconds':>13}")
+        print(f"   {'':22}{'passed':>7}{'seconds':>9}{'CPU seconds':>13}")
         for name, row in self.results.items():
             took, cpu = sum(result.seconds for result in row), sum(result.cpu_seconds for result in row)
-            print(f"   {name:15}{sum(result.passed for result in row) or '':7}{took:9.0f}{cpu:13.0f}")
+            print(f"   {name:22}{sum(result.passed for result in row) or '':7}{took:9.0f}{cpu:13.0f}")
         for result in sorted(results, key=lambda result: result.failed > 0):
             for note in result.notes:
                 print(f"   {result.name}: {note[:400]}")
@@ -244,11 +251,9 @@ def main(labels: list[str]) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):  # The steps must end with the run.
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)
-    checks = read_table()
+    checks = choose(read_table(), labels)
     if "all" in labels:
         os.environ["RALLYPOINT_LONG_TESTS"] = "1"
-    else:
-        checks = [check for check in checks if set(check.labels) & set(labels or ["default"])]
     run = Run()
     checks = run.skip_impossible(checks)
     run.install_packages(checks)

@@ -22,7 +22,7 @@ endmacro()
 
 function(rally_check name tier cost)
   cmake_parse_arguments(PARSE_ARGV 3 check "" "CORES" "TARGETS;NEEDS;ENV;COMMAND;PYTEST")
-  if(check_UNPARSED_ARGUMENTS OR part_UNPARSED_ARGUMENTS OR NOT tier MATCHES "^(default|ci|extra)$")
+  if(check_UNPARSED_ARGUMENTS OR part_UNPARSED_ARGUMENTS OR NOT tier MATCHES "^(default|ci|extra|named)$")
     message(FATAL_ERROR "The check ${name} has an unknown tier or argument; see the head of tests/parts.cmake")
   endif()
   foreach(column IN ITEMS TARGETS NEEDS ENV)
@@ -48,11 +48,11 @@ function(rally_check name tier cost)
   endif()
   if(part_PRESET STREQUAL "release")
     list(APPEND options --env=RALLYPOINT_BINARY=${CMAKE_BINARY_DIR}/rallypoint)
-    if(tier STREQUAL "extra")
-      set(only CONFIGURATIONS all)  # They take hours, so they need `ctest -C all`.
-    endif()
   else()
     list(APPEND options --binary=${CMAKE_BINARY_DIR}/rallypoint)
+  endif()
+  if(tier STREQUAL "named" OR (tier STREQUAL "extra" AND part_PRESET STREQUAL "release"))
+    set(only CONFIGURATIONS all)  # They repeat other checks or take hours, so they need `ctest -C all`.
   endif()
   add_test(NAME ${name} ${only} WORKING_DIRECTORY ${top}
     COMMAND ${python} tests/runner/check.py ${options} ${name} -- ${check_COMMAND} ${check_PYTEST})

@@ -90,6 +90,18 @@ def test_the_table_names_known_needs_and_the_permitted_skips_name_its_checks(mon
         assert set(skip["checks"]) <= names and skip["why"]
 
 
+def test_a_subject_runs_in_the_preset_dev_and_only_if_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(REPOSITORY / "tests/runner")
+    from main import choose, read_table
+
+    table = read_table()
+    (subject,) = choose(table, ["process:recovery"])
+    assert (subject.name, subject.preset) == ("process-recovery", "dev")
+    for labels in ([], ["ci"], ["all"], ["process"], ["dev"]):
+        assert subject not in choose(table, labels)
+    assert "\n  process:recovery " in subprocess.check_output([REPOSITORY / "tests/run", "--help"], text=True)
+
+
 PROJECT = """
 cmake_minimum_required(VERSION 3.25)
 project(example NONE)
