@@ -197,6 +197,8 @@ def run_all(runner: Runner, tests: list[str], jobs: int) -> list[Run]:
             (LOGS / f"{test}.log").replace(LOGS / f"{test}.first.log")
             run = runs[test] = runner.run(test)
             foreign.say(f"   again {run.verdict:8}{run.seconds:4.0f} s  {test}")
+            if not run.differences:
+                foreign.say(f"flaky   {test}: it timed out; see {LOGS / test}.first.log")
     return [runs[test] for test in tests]
 
 

@@ -238,6 +238,9 @@ class Run:
                 print(f"   {result.name}: {note[:400]}")
             if result.failed and result.log.exists():
                 print(f"   {result.name}: see {os.path.relpath(result.log)}")
+        for result in results:
+            for test in result.flaky:
+                print(f"   {result.name}: flaky {test[:400]}")
         passed, failed = sum(result.passed for result in results), sum(result.failed for result in results)
         if passed + failed == 0:
             print("   nothing ran")

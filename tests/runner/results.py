@@ -24,10 +24,12 @@ OUR_VERDICT = r"^Rallypoint .*: \d+ faults during .*\n(?:.+\n)*"
 SKIPPED_FAULT = r"^  skipped +(?P<test>\S+): (?P<reason>.*)"
 # The summary repeats these lines. Of a run elsewhere, the summary may be all that one gets to see.
 NOTEWORTHY = (
-    r"^(?:(?:failed|flaky) +tests/|\[  FAILED  \] \S+ \(|FAILED\b|--- FAIL|SUMMARY: |  replay: |\|.*NOT FOUND"
+    r"^(?:failed +tests/|\[  FAILED  \] \S+ \(|FAILED\b|--- FAIL|SUMMARY: |  replay: |\|.*NOT FOUND"
     r"|\w+: \d+ tests passed|\d+ recorded seeds).*"
 )
 NOTES_MAX = 30
+# run_tests.py and go_suites.py print this line for a test that failed and then passed.
+FLAKY = r"^flaky   (.+)"
 
 
 @dataclasses.dataclass
@@ -39,6 +41,7 @@ class Result:
     seconds: float = 0
     cpu_seconds: float = 0
     notes: list[str] = dataclasses.field(default_factory=list)
+    flaky: list[str] = dataclasses.field(default_factory=list)  # Each is a test's name with its first error.
 
     @property
     def log(self) -> Path:
@@ -59,6 +62,7 @@ class Result:
         """A run of run_tests.py counts as its tests, and any other command as one test."""
         verdict = "".join(re.findall(OUR_VERDICT, output, re.MULTILINE))
         self.notes += re.findall(NOTEWORTHY, output, re.MULTILINE)[:NOTES_MAX]
+        self.flaky += re.findall(FLAKY, output, re.MULTILINE)
         if counts := re.search(r"^(\d+) passed, (\d+) failed, \d+ skipped, \d+ flaky\n\Z", output, re.MULTILINE):
             self.passed, self.failed = int(counts[1]), int(counts[2])
         elif "[  PASSED  ] 0 tests" in output and status == 0:

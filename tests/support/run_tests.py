@@ -7,7 +7,8 @@
     -m MARKS     only those with these marks, as in pytest
     --jobs N     how many at a time; the default is for machines where most tests wait most of their time
 
-A test that passes the second time counts as passed, and is listed as flaky with its first error. Only a timeout earns a second
+A test that passes the second time counts as passed, and is listed as flaky with its first error. That is a fault of the
+test or of the product, so tests/run and CI name it in their last lines. Only a timeout earns a second
 run (`is_timeout` in tests/conftest.py), and only if no process crashed and few tests failed. The output ends
 with a line for each test that was skipped, was flaky or failed, and one with the numbers, in which `flaky` are some of `passed`:
 

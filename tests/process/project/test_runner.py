@@ -119,6 +119,20 @@ rally_check(second default 1 COMMAND sh second.sh)
 """
 
 
+def create_project(folder: Path, files: dict[str, str]) -> None:
+    """Creates a project with our runner and these files, of which one is its table."""
+    shutil.copytree(REPOSITORY / "tests/runner", folder / "tests/runner", ignore=shutil.ignore_patterns("__*"))
+    common = {
+        "CMakeLists.txt": PROJECT,
+        "CMakePresets.json": (REPOSITORY / "CMakePresets.json").read_text(),
+        "tests/CMakeLists.txt": "set(RALLY_PRESET release)\ninclude(parts.cmake)",
+        "tests/released/last_release.txt": "",
+    }
+    for name, text in (common | files).items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
 @pytest.mark.slow
 @pytest.mark.alone  # Other tests would leave it no idle time.
 @pytest.mark.parametrize(
@@ -134,23 +148,50 @@ rally_check(second default 1 COMMAND sh second.sh)
 def test_a_check_in_the_background_counts_and_runs_again_only_without_a_result(
     tmp_path: Path, script: str, is_broken: bool, runs: int, counts: str
 ) -> None:
-    shutil.copytree(REPOSITORY / "tests/runner", tmp_path / "tests/runner", ignore=shutil.ignore_patterns("__*"))
     files = {
-        "CMakeLists.txt": PROJECT,
-        "CMakePresets.json": (REPOSITORY / "CMakePresets.json").read_text(),
-        "tests/CMakeLists.txt": "set(RALLY_PRESET release)\ninclude(parts.cmake)",
         "tests/parts.cmake": TABLE,
-        "tests/released/last_release.txt": "",
         "build/test-logs/second.json": json.dumps({"name": "second", "passed": 7}),  # An earlier run has left this.
         "second.sh": f"chrt -p $$ | grep -o 'SCHED_.*' >>runs; {script}",
         "runs": "",
     }
-    for name, text in (files | ({"broken": ""} if is_broken else {})).items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
+    create_project(tmp_path, files | ({"broken": ""} if is_broken else {}))
     environment = {"PATH": os.environ["PATH"]}
     command = [sys.executable, "tests/runner/main.py"]
     done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True, check=False)
     assert done.stdout.splitlines()[-1] == f"{counts}, 0 skipped"
     assert done.returncode == int("1 failed" in counts)
     assert (tmp_path / "runs").read_text().split() == ["SCHED_IDLE", "SCHED_OTHER"][:runs]
+
+
+FLAKY_TABLE = """
+include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
+rally_part(example "" TARGETS simulation)
+rally_check(first default 1 COMMAND cat first.txt)
+rally_check(second ci 1 COMMAND cat second.txt)
+rally_check(third ci 1 COMMAND echo "7 recorded seeds are outdated")
+"""
+
+
+@pytest.mark.parametrize("failures", [0, 40])
+def test_the_last_lines_of_ci_name_each_test_that_failed_and_then_passed(tmp_path: Path, failures: int) -> None:
+    """test_harness.py shows that run_tests.py prints such lines."""
+    first, second = "tests/test_a.py::test_a[x y]: too slow", "tests/test_b.py::test_b: too late"
+    failed = "failed  tests/test_c.py::test_c: wrong\n" * failures
+    files = {
+        ".ci/run": (REPOSITORY / ".ci/run").read_text(),
+        "tests/run": f'#!/bin/sh\nexec {sys.executable} -u tests/runner/main.py "$@"',
+        "tests/parts.cmake": FLAKY_TABLE,
+        "first.txt": f"flaky   {first}\n2 passed, 0 failed, 0 skipped, 1 flaky\n",
+        "second.txt": f"{failed}flaky   {second}\n1 passed, {failures} failed, 0 skipped, 1 flaky\n",
+    }
+    create_project(tmp_path, files)
+    (tmp_path / "tests/run").chmod(0o755)
+    environment = {"PATH": os.environ["PATH"]}
+    for arguments, expected in (
+        ([], [f"   first: flaky {first}", f"   second: flaky {second}", f"4 passed, {failures} failed, 0 skipped"]),
+        (["ci"], [f"   second: flaky {second}", f"2 passed, {failures} failed, 0 skipped"]),
+    ):
+        command = ["bash", ".ci/run", *arguments]
+        done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+        assert done.stdout.splitlines()[-len(expected) :] == expected
+        assert done.returncode == int(failures > 0)
