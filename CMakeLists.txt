@@ -66,6 +66,8 @@ target_include_directories(rally_flags INTERFACE ${CMAKE_SOURCE_DIR} ${CMAKE_BIN
 target_compile_options(rally_flags INTERFACE -Wall -Wextra -Wno-missing-field-initializers -fno-omit-frame-pointer)
 # With the checkout's path in __FILE__, the compiler cache would not serve another checkout.
 target_compile_options(rally_flags INTERFACE -fmacro-prefix-map=${CMAKE_SOURCE_DIR}/=)
+# Our own sources include raft/base/reason.h only if they use it, so that a new reason rebuilds few of them.
+target_compile_definitions(rally_flags INTERFACE RALLY_ONLY_DECLARE_REASON)
 if(RALLY_SANITIZE)
   target_compile_options(rally_flags INTERFACE -fsanitize=${RALLY_SANITIZE} -fno-sanitize-recover=all)
   target_link_options(rally_flags INTERFACE -fsanitize=${RALLY_SANITIZE})
@@ -93,19 +95,21 @@ endif()
 
 include(server/libraries.cmake)
 
-# CI compiles the preset asan from nothing, so that build is made cheap: it is not optimized, and it reads the headers of
-# the libraries once. rally_instrument(target) prepares a target of it for libFuzzer.
+# Two builds read the libraries' headers only once: dev, which compiles each file alone, and asan, which CI compiles from
+# nothing. asan is not optimized either. rally_instrument(target) prepares a target of it for libFuzzer.
 if(RALLY_FUZZ)
   # Without the timestamp, the compiler cache knows a precompiled header again.
   target_compile_options(rally_flags INTERFACE ${without_pointer_checks} "SHELL:-Xclang -fno-pch-timestamp")
+endif()
+if(RALLY_FUZZ OR RALLY_PRESET STREQUAL "dev")
   file(CONFIGURE OUTPUT generated/empty.cc CONTENT "")
   add_library(rally_precompiled OBJECT ${CMAKE_BINARY_DIR}/generated/empty.cc)
   target_link_libraries(rally_precompiled PRIVATE rally_flags)
-  target_compile_options(rally_precompiled PRIVATE -fsanitize=fuzzer-no-link)
+  target_compile_options(rally_precompiled PRIVATE $<$<BOOL:${RALLY_FUZZ}>:-fsanitize=fuzzer-no-link>)
   target_precompile_headers(rally_precompiled PRIVATE tests/support/precompiled.h)
 endif()
 function(rally_instrument name)
-  target_compile_options(${name} PRIVATE -fsanitize=fuzzer-no-link)
+  target_compile_options(${name} PRIVATE $<$<BOOL:${RALLY_FUZZ}>:-fsanitize=fuzzer-no-link>)
   target_precompile_headers(${name} REUSE_FROM rally_precompiled)
 endfunction()
 
@@ -123,6 +127,8 @@ set(RALLY_COLD_SOURCES "^(client/cli|server/(common/config|clients/console|docto
 set(RALLY_HOT_SOURCES "^server/[a-z]+/(config/url|directory/crash_guard|recovery/restore_check)[.]cc$")
 # These get a batch of their own, which limits the compiler's memory.
 set(RALLY_NETWORK_SOURCES "^server/(clients/(api|client_port|rpc)|coordination/(calls|transport)|common/tls)/[a-z_0-9]+[.]cc$")
+# So do the commands that need training's messages, so that a change of those does not compile the others again.
+set(RALLY_TRAINING_COMMANDS "^client/cli/(diagnosis|doctor|drain|inspect|job|lighthouse|node|quota|save|store|survey|token|top)[_.]")
 # protoc uses these names in each file. With another version of it, the messages are not batched.
 if(Protobuf_VERSION MATCHES "^3[.]21[.]")
   set(RALLY_PRIVATE_MESSAGE_NAMES schemas file_default_instances)
@@ -151,6 +157,9 @@ function(rally_batch name)
       endforeach()
       string(PREPEND text "#include \"${header}\"\n")  # It has fields of these names.
     endif()
+    if(source MATCHES "${RALLY_TRAINING_COMMANDS}" AND NOT RALLY_SANITIZE)
+      string(APPEND batch _training)
+    endif()
     if(source IN_LIST RALLY_SERVER_BUG_SOURCES AND NOT RALLY_SANITIZE)
       string(APPEND batch _bugs)
     elseif(source MATCHES "${cold}" AND NOT source MATCHES "${RALLY_HOT_SOURCES}")
@@ -176,7 +185,10 @@ endfunction()
 # rally_library(name SOURCES globs... WITHOUT files... PROTOS files... LINKS targets...): a static library of all .cc files that match.
 function(rally_library name)
   cmake_parse_arguments(ARG "" "" "SOURCES;WITHOUT;PROTOS;LINKS;DEFINES" ${ARGN})
-  file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR} ${ARG_SOURCES})
+  set(sources "")
+  if(ARG_SOURCES)
+    file(GLOB sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR} ${ARG_SOURCES})
+  endif()
   list(FILTER sources EXCLUDE REGEX "(^|/)main\\.cc$")
   list(REMOVE_ITEM sources ${ARG_WITHOUT})
   foreach(proto IN LISTS ARG_PROTOS)
@@ -197,7 +209,7 @@ function(rally_library name)
     add_library(${name} STATIC ${sources})
     target_link_libraries(${name} PUBLIC rally_flags ${ARG_LINKS})
     target_compile_definitions(${name} PUBLIC ${ARG_DEFINES})
-    if(RALLY_FUZZ)
+    if(TARGET rally_precompiled)
       rally_instrument(${name})
     endif()
   else()
@@ -236,14 +248,16 @@ rally_library(rally_storage SOURCES storage/auth/*.cc storage/backup/*.cc storag
 if(RALLY_STATIC AND CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   target_link_options(rally_storage INTERFACE -Wl,--wrap=_ZN7rocksdb6crc32c6ExtendEjPKcm)  # storage/engine/rocks_engine.cc
 endif()
-rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto rendezvous/store.proto rendezvous/doctor.proto rendezvous/inspect.proto
-  rendezvous/diagnosis.proto rendezvous/drain.proto rendezvous/quota.proto rendezvous/lighthouse.proto rendezvous/series.proto rendezvous/tokens.proto LINKS rally_base rally_protobuf)
-rally_library(rally_state SOURCES server/state/*.cc server/training/state/*.cc PROTOS server/state/command.proto
-  LINKS rally_storage rally_rendezvous)
+# The messages of rallypoint.v1 that are not about training.
+rally_library(rally_cluster_api PROTOS rendezvous/doctor.proto rendezvous/inspect.proto rendezvous/quota.proto rendezvous/series.proto rendezvous/tokens.proto
+  LINKS rally_protobuf)
+rally_library(rally_rendezvous SOURCES rendezvous/*.cc rendezvous/*/*.cc PROTOS rendezvous/rendezvous.proto rendezvous/job.proto rendezvous/job_status.proto
+  rendezvous/store.proto rendezvous/diagnosis.proto rendezvous/drain.proto rendezvous/lighthouse.proto LINKS rally_base rally_cluster_api)
 # The v3 services and our own know the seams server/common/protocol/api.h and server/clients/rpc/{rpc,exchange}.h, and nothing of the node or of sockets.
-set(seams server/clients/rpc/rpc.cc server/clients/rpc/returning_calls.cc server/clients/rpc/client_table.cc server/common/config/url.cc server/common/protocol/v2_json.cc)
-rally_library(rally_api SOURCES server/clients/api/v3/*.cc server/clients/auth/*.cc ${seams} server/clients/api/cluster/*.cc
-  LINKS rally_storage rally_rendezvous rally_crypt Boost::headers Boost::json OpenSSL::SSL)
+set(seams server/clients/rpc/rpc.cc server/clients/rpc/returning_calls.cc server/clients/rpc/client_table.cc server/common/config/url.cc server/common/protocol/api.cc server/common/protocol/v2_json.cc)
+file(GLOB auth_sources CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR} server/clients/auth/*.cc)
+rally_library(rally_api SOURCES server/clients/api/v3/*.cc ${auth_sources} ${seams} server/clients/api/cluster/*.cc
+  LINKS rally_storage rally_cluster_api rally_crypt Boost::headers Boost::json OpenSSL::SSL)
 rally_library(rally_net SOURCES client/net/*.cc LINKS rally_base OpenSSL::SSL Boost::headers Threads::Threads)
 rally_library(rally_client SOURCES client/*.cc client/channel/*.cc client/lighthouse/*.cc client/sessions/*.cc client/store/*.cc
   LINKS rally_net rally_etcd_api rally_rendezvous rally_base rally_nghttp2 Boost::headers Threads::Threads)
@@ -251,17 +265,22 @@ include(client/package/former_paths.cmake)
 rally_forward_former_paths(${CMAKE_BINARY_DIR}/generated)
 # Only tests link this one. Users get the light API from client/package.
 rally_library(rally_light SOURCES client/light/*.cc LINKS rally_client)
-target_compile_options(rally_light PRIVATE -O0)
+if(RALLY_UNITY)  # Otherwise it uses the precompiled headers, which need their own options.
+  target_compile_options(rally_light PRIVATE -O0)
+endif()
 rally_library(rally_cli SOURCES client/cli/*.cc LINKS rally_client rally_storage rally_spdlog OpenSSL::SSL)
 include(server/clients/console/bundle.cmake)
-rally_library(rally_server SOURCES server/clients/api/*.cc server/coordination/calls/*.cc server/common/config/*.cc server/coordination/*.cc server/doctor/*.cc server/node/*.cc
-  server/common/obs/*.cc server/node/requests/*.cc server/clients/rpc/*.cc server/lifecycle/startup/*.cc server/common/system/*.cc server/training/tcpstore/*.cc server/common/threads/*.cc
-  server/lifecycle/directory/*.cc server/lifecycle/founding/*.cc server/lifecycle/migration/*.cc server/lifecycle/passwords/*.cc server/lifecycle/recovery/*.cc
-  server/lifecycle/backups/*.cc server/clients/client_port/*.cc server/clients/console/*.cc server/common/tls/*.cc server/coordination/transport/*.cc
-  server/lifecycle/member/*.cc server/training/api/*.cc server/training/calls/*.cc server/training/monitoring/*.cc
-  WITHOUT ${seams}
-  PROTOS server/coordination/cluster_info.proto server/doctor/messages.proto
-  LINKS rally_console_files rally_net rally_yaml rally_api rally_state rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
+# The server without training. A program that links it must define layer() (server/common/layer.h).
+rally_library(rally_store SOURCES server/clients/*/*.cc server/common/*/*.cc server/coordination/*.cc server/coordination/*/*.cc server/doctor/*.cc
+  server/lifecycle/*/*.cc server/node/*.cc server/node/*/*.cc server/state/*.cc
+  WITHOUT ${seams} ${auth_sources}
+  PROTOS server/state/command.proto server/coordination/cluster_info.proto server/doctor/messages.proto
+  LINKS rally_console_files rally_net rally_yaml rally_api rally_nghttp2 Boost::headers Boost::json Boost::url OpenSSL::SSL rally_spdlog Threads::Threads)
+rally_library(rally_training SOURCES server/layer.cc server/training/*/*.cc LINKS rally_store rally_rendezvous)
+add_library(rally_server INTERFACE)
+target_link_libraries(rally_server INTERFACE rally_training)
+# The store calls layer(), but the linker reads the library that defines it before the store's.
+target_link_options(rally_server INTERFACE LINKER:--undefined=_ZN10rallypoint6server5layerEv)
 # The client library behind a C interface, for bindings (client/c/rallypoint_c.h). Only the tests add it to `all`. protobuf and nghttp2
 # are shared libraries here, which a wheel carries beside it. deploy/wheel builds the portable form.
 include(client/c/sources.cmake)
@@ -271,7 +290,7 @@ endif()
 add_library(rallypoint_c SHARED EXCLUDE_FROM_ALL ${rally_c_sources})
 set_target_properties(rallypoint_c PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
 set(messages "[.]pb[.]cc|_messages(_cold)?[.]cc")
-foreach(target IN ITEMS rally_etcd_api rally_rendezvous)
+foreach(target IN ITEMS rally_etcd_api rally_cluster_api rally_rendezvous)
   get_target_property(sources ${target} SOURCES)
   list(FILTER sources INCLUDE REGEX "${messages}")
   list(APPEND rally_c_messages ${sources})
@@ -284,7 +303,8 @@ if(RALLY_UNITY AND NOT RALLY_SANITIZE)
   target_compile_options(rally_client PRIVATE ${shareable})
   target_compile_options(rally_net PRIVATE ${shareable})
   target_sources(rallypoint_c PRIVATE $<TARGET_OBJECTS:rally_client> $<TARGET_OBJECTS:rally_net>
-    "$<FILTER:$<TARGET_OBJECTS:rally_etcd_api>,INCLUDE,${messages}>" "$<FILTER:$<TARGET_OBJECTS:rally_rendezvous>,INCLUDE,${messages}>")
+    "$<FILTER:$<TARGET_OBJECTS:rally_etcd_api>,INCLUDE,${messages}>" "$<FILTER:$<TARGET_OBJECTS:rally_rendezvous>,INCLUDE,${messages}>"
+    $<TARGET_OBJECTS:rally_cluster_api>)
   add_dependencies(rallypoint_c rally_client)
 else()
   target_sources(rallypoint_c PRIVATE ${rally_client_sources} ${rally_c_messages})
@@ -313,7 +333,7 @@ if(TARGET rally_server AND EXISTS ${CMAKE_SOURCE_DIR}/server/main.cc)
   if(RALLY_UNITY AND NOT RALLY_SANITIZE)
     # The linker keeps the first copy of each inline function and template. So all optimized code comes before the cold
     # batches, also that of the libraries. jemalloc comes before the C++ library, whose operator new is slower.
-    foreach(library IN ITEMS server state api raft storage fs rendezvous etcd_api net client base)
+    foreach(library IN ITEMS store training api raft storage fs rendezvous etcd_api net client base)
       target_sources(rallypoint PRIVATE "$<FILTER:$<TARGET_OBJECTS:rally_${library}>,EXCLUDE,_cold[.]cc>")
     endforeach()
     if(RALLY_STATIC)

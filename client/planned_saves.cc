@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "client/rally_methods.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 

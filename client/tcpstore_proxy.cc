@@ -5,6 +5,7 @@
 
 #include "client/net/tls_context.h"
 #include "client/store/tcpstore_session.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/reason.h"
 #include "raft/replication.h"
 #include "raft/transfer.h"
 

@@ -2,8 +2,6 @@
 
 #include <array>
 
-#include "raft/base/check.h"
-
 namespace rallypoint::rendezvous {
 namespace {
 
@@ -35,15 +33,6 @@ const Method& method_of(Kind kind, ClusterVersion version) {
   const auto number = static_cast<size_t>(kind);
   const Method* method = number < kKindsMax ? kMethodsByKind[number] : nullptr;
   return method != nullptr && method->since <= version ? *method : kUnknownMethod;
-}
-
-const Method& method_of(const google::protobuf::Message& request) {
-  const Method* method = nullptr;
-  for_each_method([&]<class Row>(Row) {
-    if (Row::Request::descriptor() == request.GetDescriptor()) method = &Row::kRow;
-  });
-  RALLY_CHECK(method != nullptr, "request", request.GetTypeName());
-  return *method;
 }
 
 }  // namespace rallypoint::rendezvous

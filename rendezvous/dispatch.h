@@ -1,4 +1,4 @@
-// Finds the rows of rendezvous/methods.h, and turns an encoded request into a checked one of its type.
+// Finds the methods of rallypoint.v1, and turns an encoded request into a checked one of its type.
 //
 // The visitors are instantiated for every row, so a handler that lacks an overload does not compile. Pure.
 #pragma once
@@ -9,39 +9,21 @@
 #include <type_traits>
 #include <utility>
 
+#include "rendezvous/cluster_methods.h"
 #include "rendezvous/methods.h"
 #include "rendezvous/part.h"
 
 namespace rallypoint::rendezvous {
 
-/// One row of the table, as a type. So its columns can be used in `if constexpr`.
-template <size_t kIndex>
-struct RowAt {
-  static constexpr auto kRow = std::get<kIndex>(kMethods);
-  using Request = typename decltype(kRow)::Request;
-  using Response = typename decltype(kRow)::Response;
-};
-
-/// Calls `visit` with the RowAt of each row.
+/// Calls `visit` with the RowAt of each method of rallypoint.v1.
 template <class Visit>
 constexpr void for_each_method(Visit&& visit) {
-  [&]<size_t... kIndexes>(std::index_sequence<kIndexes...>) {
-    (visit(RowAt<kIndexes>()), ...);
-  }(std::make_index_sequence<std::tuple_size_v<decltype(kMethods)>>());
+  for_each_row<kMethods>(visit);
+  for_each_row<kClusterMethods>(visit);
 }
 
 /// kUnknownMethod if there is no such kind, or if `version` does not have it yet.
 const Method& method_of(Kind kind, ClusterVersion version = kNewestClusterVersion);
-/// The request must be that of a row.
-const Method& method_of(const google::protobuf::Message& request);
-
-/// Combines lambdas into one visitor.
-template <class... Lambdas>
-struct Overloads : Lambdas... {
-  using Lambdas::operator()...;
-};
-template <class... Lambdas>
-Overloads(Lambdas...) -> Overloads<Lambdas...>;
 
 /// Parses and validates a request of `kHandler`, and returns what `handle(row, request)` answers. Returns
 /// nothing if the handler has no such kind in that version.
@@ -49,7 +31,7 @@ template <Handler kHandler, class Handle>
 std::optional<Answer> dispatch(Kind kind, std::string_view bytes, ClusterVersion version,
                                const char* malformed_text, Handle&& handle) {
   std::optional<Answer> answer;
-  for_each_method([&]<class Row>(Row row) {
+  for_each_row<kMethods>([&]<class Row>(Row row) {
     if constexpr (Row::kRow.handler == kHandler) {
       if (kind != Row::kRow.kind || version < Row::kRow.since) return;
       typename Row::Request request;

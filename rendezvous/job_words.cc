@@ -6,13 +6,6 @@
 
 namespace rallypoint::rendezvous {
 
-std::string shortened(std::string_view text, size_t bytes_max) {
-  if (text.size() <= bytes_max) return std::string(text);
-  size_t end = bytes_max - 3;
-  while (end > 0 && (static_cast<unsigned char>(text[end]) & 0xC0) == 0x80) --end;
-  return std::string(text.substr(0, end)) + "...";
-}
-
 std::string span_text(int64_t us) {
   const int64_t seconds = (std::max<int64_t>(us, 0) + 500'000) / 1'000'000;
   const auto in = [&](int64_t unit) { return std::to_string((seconds + unit / 2) / unit); };

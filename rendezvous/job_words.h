@@ -6,10 +6,12 @@
 #include <string>
 #include <string_view>
 
+#include "storage/service/shortened.h"
+
 namespace rallypoint::rendezvous {
 
-/// At most `bytes_max` bytes of valid UTF-8. A text that was cut ends with "...".
-[[nodiscard]] std::string shortened(std::string_view text, size_t bytes_max);
+using service::shortened;
+
 /// "42 s", "4 min", "24 h", "7 d".
 [[nodiscard]] std::string span_text(int64_t us);
 /// "1 node", "2 nodes".

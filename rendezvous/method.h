@@ -1,4 +1,5 @@
-// Method: the columns of the table in rendezvous/methods.h, and the functions that make its rows.
+// Method: the columns of the tables in rendezvous/methods.h and cluster_methods.h, and the functions that
+// make and visit their rows.
 //
 // Each column has its own type and no default, so a row with a missing property does not compile.
 // `rights`, `since`, `demand` and `kept` are replicated rules: a change needs a new cluster version.
@@ -6,12 +7,15 @@
 
 #include <cstdint>
 #include <string_view>
+#include <tuple>
+#include <utility>
 
 #include "raft/base/cluster_version.h"
+#include "storage/service/answer.h"
 
 namespace rallypoint::rendezvous {
 
-enum class Kind : uint32_t;
+using service::Kind;
 
 /// Who answers. A part of the state gets the kinds of its hundred (rendezvous/part.h).
 enum class Handler : uint8_t {
@@ -22,7 +26,7 @@ enum class Handler : uint8_t {
   kQuotas,      ///< server/state/quotas.h
   kLighthouse,  ///< the leader, from its memory
   kInspect,     ///< server/node/requests/inspect_reads.h
-  kOwn,         ///< its own handler in server/clients/api/cluster/handlers.h
+  kOwn,         ///< a handler of its own in a net loop
 };
 
 /// What the caller needs. The first four are about runs, and a run token may have them.
@@ -137,5 +141,29 @@ constexpr MethodRow<Request, void> leader_row(Kind kind, Handler handler, Cluste
   return write_row<Request, void>(kind, {}, {}, handler, Rights::kRoot, Logged::kAlways, Answered::kAtOnce,
                                   since, demand, Kept::kFlat);
 }
+
+/// One row of a table, as a type. So its columns can be used in `if constexpr`.
+template <const auto& kTable, size_t kIndex>
+struct RowAt {
+  static constexpr auto kRow = std::get<kIndex>(kTable);
+  using Request = typename decltype(kRow)::Request;
+  using Response = typename decltype(kRow)::Response;
+};
+
+/// Calls `visit` with the RowAt of each row.
+template <const auto& kTable, class Visit>
+constexpr void for_each_row(Visit&& visit) {
+  [&]<size_t... kIndexes>(std::index_sequence<kIndexes...>) {
+    (visit(RowAt<kTable, kIndexes>()), ...);
+  }(std::make_index_sequence<std::tuple_size_v<std::remove_cvref_t<decltype(kTable)>>>());
+}
+
+/// Combines lambdas into one visitor.
+template <class... Lambdas>
+struct Overloads : Lambdas... {
+  using Lambdas::operator()...;
+};
+template <class... Lambdas>
+Overloads(Lambdas...) -> Overloads<Lambdas...>;
 
 }  // namespace rallypoint::rendezvous

@@ -1,4 +1,4 @@
-// The table of rallypoint.v1: each RPC is declared here once. Its registration, gateway route, rights, quota
+// The table of training's RPCs: each is declared here once. Its registration, gateway route, rights, quota
 // demand and audit follow from its row. rendezvous/method.h explains the columns, rendezvous/dispatch.h finds
 // the rows, and server/CONTRIBUTING.md has the steps for a new one.
 #pragma once
@@ -7,25 +7,17 @@
 #include <tuple>
 
 #include "raft/base/status.h"
-#include "rendezvous/doctor.pb.h"
 #include "rendezvous/drain.pb.h"
-#include "rendezvous/inspect.pb.h"
 #include "rendezvous/job.pb.h"
 #include "rendezvous/job_status.pb.h"
 #include "rendezvous/lighthouse.pb.h"
 #include "rendezvous/method.h"
 #include "rendezvous/quota.pb.h"
 #include "rendezvous/rendezvous.pb.h"
-#include "rendezvous/series.pb.h"
 #include "rendezvous/store.pb.h"
-#include "rendezvous/tokens.pb.h"
 
-namespace rallypoint::rendezvous {
-
-inline constexpr uint32_t kKindsPerPart = 100;
-
-/// Names a request in the log and between the layers. The numbers are on disk, so never change one.
-enum class Kind : uint32_t {
+/// The numbers are on disk, so never change one.
+enum class rallypoint::service::Kind : uint32_t {
   kNone = 0,
   kJoin = 100,
   kWatch = 101,
@@ -81,6 +73,10 @@ enum class Kind : uint32_t {
   kSetQuota = 900,
   kListQuotas = 901,
 };
+
+namespace rallypoint::rendezvous {
+
+inline constexpr uint32_t kKindsPerPart = 100;
 
 // The rules of each request that hold in every state. The receiving member checks them, and so does the state
 // machine. InvalidArgument names the field, what it has and what is allowed.
@@ -304,30 +300,6 @@ inline constexpr std::tuple kMethods{
     // Tokens
     member_row<v1::TokenRequest, v1::TokenResponse>(
         "/rallypoint.v1.Rendezvous/Token", "/rendezvous/token", Handler::kOwn, Rights::kWriteRun),
-    member_row<v1::ListTokensRequest, v1::ListTokensResponse>(
-        "/rallypoint.v1.Tokens/List", "/tokens/list", Handler::kInspect, Rights::kRoot),
-    member_row<v1::RevokeTokensRequest, v1::RevokeTokensResponse>(
-        "/rallypoint.v1.Tokens/Revoke", "/tokens/revoke", Handler::kOwn, Rights::kRoot),
-
-    // Views of the cluster and the member
-    member_row<v1::InspectClusterRequest, v1::InspectClusterResponse>(
-        "/rallypoint.v1.Inspect/Cluster", "/inspect/cluster", Handler::kOwn, Rights::kUser),
-    member_row<v1::InspectKeysRequest, v1::InspectKeysResponse>(
-        "/rallypoint.v1.Inspect/Keys", "/inspect/keys", Handler::kInspect, Rights::kReadableKeys),
-    member_row<v1::InspectSpaceRequest, v1::InspectSpaceResponse>(
-        "/rallypoint.v1.Inspect/Space", "/inspect/space", Handler::kInspect, Rights::kRoot),
-    member_row<v1::InspectLeasesRequest, v1::InspectLeasesResponse>(
-        "/rallypoint.v1.Inspect/Leases", "/inspect/leases", Handler::kInspect, Rights::kReadableKeys),
-    member_row<v1::InspectLocksRequest, v1::InspectLocksResponse>(
-        "/rallypoint.v1.Inspect/Locks", "/inspect/locks", Handler::kInspect, Rights::kReadableKeys),
-    member_row<v1::InspectTorchRunsRequest, v1::InspectTorchRunsResponse>(
-        "/rallypoint.v1.Inspect/TorchRuns", "/inspect/torchruns", Handler::kInspect, Rights::kReadableKeys),
-    member_row<v1::InspectClientsRequest, v1::InspectClientsResponse>(
-        "/rallypoint.v1.Inspect/Clients", "/inspect/clients", Handler::kOwn, Rights::kRoot),
-    member_row<v1::SeriesRequest, v1::SeriesResponse>(
-        "/rallypoint.v1.Series/Read", "/series/read", Handler::kOwn, Rights::kReadableRuns),
-    member_row<v1::ExamineRequest, v1::ExamineResponse>(
-        "/rallypoint.v1.Doctor/Examine", "/doctor/examine", Handler::kOwn, Rights::kRoot),
 };
 // clang-format on
 

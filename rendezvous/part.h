@@ -1,5 +1,5 @@
 // Part: one piece of the replicated state behind the services rallypoint.v1 (runs, the worker store, jobs).
-// The state machine holds a list of them and knows nothing else of them; a new service is a new part, with
+// The server holds a list of them (server/training/state/rally_state.h). A new service is a new part, with
 // its rows in rendezvous/methods.h.
 //
 // How a request travels. A net loop says whether it changes something (then it goes through the log, and
@@ -20,48 +20,16 @@
 #include <utility>
 #include <vector>
 
-#include "raft/base/cluster_version.h"
-#include "raft/base/compat.h"
 #include "raft/base/space_use.h"
-#include "raft/base/status.h"
-#include "raft/base/units.h"
 #include "rendezvous/methods.h"
 #include "storage/engine/engine.h"
+#include "storage/service/answer.h"
 
 namespace rallypoint::rendezvous {
 
-/// What the log says of the time at which an entry was made.
-struct Moment {
-  Instant now;          ///< cluster time: drives every deadline, never runs backwards
-  int64_t wall_us = 0;  ///< for display only
-  uint64_t term = 0;    ///< of the entry
-  ClusterVersion version = ClusterVersion::k1;  ///< the rules in force
-  Compat compat = Compat::kNone;  ///< of the member that received the request; kNone at a deadline
-};
-
-struct Answer {
-  enum class What : uint8_t {
-    kDone,  ///< `status`, and the encoded response if that is OK
-    kWait,  ///< nothing yet: ask again when one of `keys` is touched
-    kLog,   ///< of ask() only: propose the request as it is
-  };
-  What what = What::kDone;
-  Status status;
-  std::string response;
-  std::vector<std::string> keys;
-  std::string ask_with;   ///< of kWait: the request to ask again with; empty = the same
-  std::string waits_for;  ///< of kWait: what a caller is told whose time ends first; may be empty
-
-  static Answer failed(Status status) { return {What::kDone, std::move(status), {}, {}, {}, {}}; }
-  static Answer done(std::string response) { return {What::kDone, {}, std::move(response), {}, {}, {}}; }
-  static Answer wait(std::vector<std::string> keys, std::string waits_for = {}) {
-    return {What::kWait, {}, {}, std::move(keys), {}, std::move(waits_for)};
-  }
-  static Answer log() { return {What::kLog, {}, {}, {}, {}, {}}; }
-};
-
-/// Keys that calls may wait for. Each part has a prefix of its own, the same as for its rows.
-using Touched = std::vector<std::string>;
+using service::Answer;
+using service::Moment;
+using service::Touched;
 
 class Part {
  public:

@@ -1,7 +1,6 @@
-// A digest of rows that can be kept along: the sum of one hash per row, so that a row is taken out as it was
-// put in, and the order does not matter.
+// The hashes of the rows of runs and jobs (storage/service/row_hash.h).
 //
-// From cluster version 2 on it is of data alone: texts for people (why a round broke, why a node has its seat) may be worded
+// From cluster version 2 on they are of data alone: texts for people (why a round broke, why a node has its seat) may be worded
 // differently by members of different builds.
 #pragma once
 
@@ -10,35 +9,12 @@
 #include <string_view>
 
 #include "raft/base/cluster_version.h"
+#include "storage/service/row_hash.h"
 
 namespace rallypoint::rendezvous {
 
-/// The hash of a row whose value may grow: FNV-1a over key and value, with the key's length between them; then the finish of
-/// splitmix64, as sums need all bits mixed.
-class RowHasher {
- public:
-  RowHasher(std::string_view key, std::string_view value) {
-    append(key);
-    state_ = (state_ ^ key.size()) * kPrime;
-    append(value);
-  }
-  void append(std::string_view bytes) {
-    uint64_t state = state_;  // The bytes could alias the member, which would then be stored at each step.
-    for (const char c : bytes) state = (state ^ static_cast<uint8_t>(c)) * kPrime;
-    state_ = state;
-  }
-  [[nodiscard]] uint64_t hash() const {
-    uint64_t mixed = (state_ ^ state_ >> 30) * 0xbf58476d1ce4e5b9;
-    mixed = (mixed ^ mixed >> 27) * 0x94d049bb133111eb;
-    return mixed ^ mixed >> 31;
-  }
-
- private:
-  static constexpr uint64_t kPrime = 0x100000001b3;
-  uint64_t state_ = 0xcbf29ce484222325;
-};
-
-inline uint64_t row_hash(std::string_view key, std::string_view value) { return RowHasher(key, value).hash(); }
+using service::row_hash;
+using service::RowHasher;
 
 /// The row of a run, a member, a round, a job or an event, without the fields that hold texts for people. Other rows have none.
 std::string without_texts(std::string_view key, std::string_view value);

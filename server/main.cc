@@ -23,6 +23,7 @@
 #include "server/common/config/options.h"
 #include "server/common/config/options_table.h"
 #include "server/clients/console/files.h"
+#include "server/common/layer.h"
 #include "server/lifecycle/member/node.h"
 #include "server/lifecycle/member/room_wait.h"
 #include "server/lifecycle/member/shared_loop.h"
@@ -48,7 +49,6 @@
 #include "server/common/system/parent.h"
 #include "server/common/system/private_files.h"
 #include "server/common/system/systemd.h"
-#include "server/training/tcpstore/listen.h"
 #include "server/common/tls/certificate_checks.h"
 #include "server/common/tls/certs_command.h"
 #include "server/common/tls/member_tls.h"
@@ -201,7 +201,7 @@ Status run_node(const Options& options, storage::FileSystem& file_system, const 
   HttpServer http(options, node, shared ? &shared->executor() : nullptr);
   if (founds_alone) http.hold_connections(kHoldClientsMax);
   RALLY_RETURN_IF_ERROR(http.listen(tls));
-  RALLY_RETURN_IF_ERROR(tcpstore::listen(http, options));
+  RALLY_RETURN_IF_ERROR(layer().listen(http, options));
   RootPasswordReset root_password;
   RALLY_RETURN_IF_ERROR(node.cluster_id() == 0 ? Status::ok() : root_password.submit_if_requested(options, node, http.audit_log()));
   close_early_listeners();

@@ -26,6 +26,12 @@ add_library(test_engine STATIC support/memory_engine.cc)
 target_link_libraries(test_engine PUBLIC rally_base)
 link_libraries(test_engine)
 
+# The default linker would take most of the time after a small change.
+find_program(MOLD mold)
+if(MOLD AND RALLY_PRESET STREQUAL "dev")
+  target_link_options(rally_test_flags INTERFACE -fuse-ld=mold)
+endif()
+
 # rally_tests(name SOURCES globs [WITHOUT regex] LINKS targets): one program of unit tests. There are few, because the headers
 # take most of the compiler's time. A whole build compiles a program as one file, so the private names in a namespace must differ.
 add_custom_target(unit_tests)
@@ -46,9 +52,7 @@ function(rally_tests name)
     target_compile_options(${name} PRIVATE "SHELL:-include gmock/gmock.h")
   elseif(name STREQUAL "raft_test")
     target_precompile_headers(${name} PRIVATE <gmock/gmock.h> <gtest/gtest.h> <string> <vector>)
-    if(RALLY_FUZZ)
-      target_precompile_headers(${name} PRIVATE support/precompiled.h)
-    endif()
+    target_precompile_headers(${name} PRIVATE support/precompiled.h)
   else()
     target_precompile_headers(${name} REUSE_FROM raft_test)
   endif()
@@ -83,8 +87,11 @@ target_link_libraries(test_server PUBLIC rally_server GTest::gtest)
 set_target_properties(test_server PROPERTIES UNITY_BUILD ${RALLY_UNITY})
 target_compile_options(test_server PRIVATE ${quick})
 rally_tests(server_test SOURCES server/*/*_test.cc server/*/*/*_test.cc server/clients/api/v3/*_test.cc sim/node/table_engine.cc
-  WITHOUT "/tests/server/(doctor|state|common/(obs|protocol)|node/requests|training/(state|monitoring)|clients/api/v2_parse)" LINKS test_server)
+  WITHOUT "/tests/server/(doctor|state|store_only|common/(obs|protocol)|node/requests|training/(state|monitoring)|clients/api/v2_parse)" LINKS test_server)
 rally_tests(client_test SOURCES client/*_test.cc client/*/*_test.cc client/support/*.cc LINKS rally_cli test_server)
+
+# It links no training, and so proves that the store needs none.
+rally_tests(store_only_test SOURCES server/store_only/*.cc LINKS rally_store)
 
 # An agent of its own, for the process tests.
 add_executable(test_agent client/agent.cc)

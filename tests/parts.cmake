@@ -17,7 +17,7 @@
 include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
 
 set(threaded_programs client_test server_test state_test storage_test)  # These tests, or the code that they call, start threads.
-set(unit_programs ${threaded_programs} rendezvous_test raft_test lease_test)
+set(unit_programs ${threaded_programs} rendezvous_test raft_test lease_test store_only_test)
 set(raft_sim ${programs}/rallypoint_sim)
 set(node_sim ${programs}/rallypoint_node_sim)
 set(sanitizers ASAN_OPTIONS=detect_leaks=1:strict_string_checks=1:malloc_context_size=12 UBSAN_OPTIONS=print_stacktrace=1)

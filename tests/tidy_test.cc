@@ -51,52 +51,53 @@ const std::vector<Arrow>& arrows() {
       {"storage/backup/", {"storage/snapshot/", "storage/fs/", "storage/engine/engine.h", "storage/mvcc/", "storage/lease/", "storage/auth/",
         "storage/etcd_api/", "raft/base/"}},
       {"storage/etcd_files/", {"storage/backup/etcd_schema.h", "storage/mvcc/row.h", "storage/snapshot/etcd_database.h", "storage/fs/", "raft/base/"}},
-      {"rendezvous/", {"storage/engine/engine.h", "raft/base/"}},
+      {"storage/service/", {"raft/base/"}},
+      {"rendezvous/", {"storage/service/", "storage/engine/engine.h", "raft/base/"}},
       {"client/net/", {"raft/base/"}},
       {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/drain.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore/",
         "rendezvous/lighthouse.pb.h", "raft/base/"}},
       {"client/cli/", {"client/", "rendezvous/doctor.pb.h", "rendezvous/inspect.pb.h", "rendezvous/job_status.pb.h", "rendezvous/quota.pb.h", "rendezvous/tokens.pb.h", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
                         "storage/backup/backup.h", "storage/backup/backup_hash.h", "storage/backup/backup_input.h", "storage/backup/backup_keys.h", "storage/fs/"}},
-      {"server/state/",
-       {"raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/", "storage/lease/", "storage/watch/", "storage/auth/",
-        "storage/etcd_api/", "rendezvous/"}},
-      {"server/common/obs/", {"rendezvous/", "storage/auth/policy.h", "raft/base/"}},
+      // What all parts of the server use.
+      {"server/common/", {"raft/base/"}},
+      {"server/common/obs/", {"storage/auth/policy.h", "raft/base/"}},
       {"server/common/system/", {"server/common/obs/logging.h", "storage/fs/", "raft/base/"}},
       {"server/common/config/", {"server/common/system/", "storage/fs/etcd_marker_file.h", "client/net/resolver.h", "client/net/tls_settings.h", "raft/base/"}},
       // The types and formats that the protocols share with the node loop.
-      {"server/common/protocol/", {"server/common/obs/histogram.h", "server/common/protocol/v3_kinds.h", "storage/auth/",
-        "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "rendezvous/method.h", "raft/base/"}},
-      // Threads and connections.
+      {"server/common/protocol/", {"server/common/obs/histogram.h", "storage/auth/",
+        "storage/v2/v2_types.h", "storage/v2/v2_stats.h", "storage/service/answer.h", "raft/base/"}},
       {"server/common/threads/", {"server/common/obs/", "server/common/system/", "storage/engine/", "storage/fs/", "storage/snapshot/",
         "storage/backup/backup.h", "storage/wal/", "raft/"}},
       {"server/common/tls/", {"server/common/config/options.h", "server/common/obs/logging.h", "storage/fs/", "client/net/", "raft/base/"}},
-      {"server/coordination/transport/", {"server/common/tls/", "server/common/threads/loop_executor.h", "server/common/obs/logging.h", "client/net/",
-        "raft/"}},
+      // The protocols of clients. They know neither Raft nor the state.
       {"server/clients/rpc/", {"server/common/protocol/", "storage/auth/caller.h", "server/common/tls/", "server/common/obs/", "server/common/config/options.h",
         "server/common/threads/background_pacer.h", "server/common/threads/mailbox.h", "server/common/threads/loop_executor.h", "client/net/", "raft/base/"}},
-      // The protocols of clients. They know neither Raft nor the state.
       {"server/clients/auth/", {"server/common/protocol/", "server/clients/rpc/requester.h", "storage/auth/",
         "raft/base/"}},
       {"server/clients/api/", {"server/common/protocol/", "server/common/threads/background_pacer.h", "server/clients/auth/", "server/clients/rpc/", "server/common/obs/", "server/common/config/options.h",
-        "server/common/system/descriptors.h", "server/common/protocol/v3_kinds.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
+        "server/common/system/descriptors.h", "server/common/layer.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "rendezvous/", "raft/base/"}},
       {"server/clients/console/", {"server/clients/rpc/router.h"}},
       {"server/clients/client_port/", {"server/common/protocol/", "server/clients/rpc/", "server/clients/console/pages.h", "server/clients/api/", "server/clients/auth/", "server/common/tls/", "server/common/obs/",
         "server/common/config/options.h", "server/common/threads/loop_executor.h", "server/common/system/cores.h", "client/net/", "raft/base/"}},
-      {"server/training/tcpstore/", {"server/common/protocol/", "server/clients/client_port/", "server/clients/api/", "server/clients/auth/", "server/clients/rpc/", "server/common/obs/", "server/common/config/options.h",
-        "rendezvous/", "client/net/", "raft/base/"}},
       {"server/doctor/", {"server/common/protocol/", "server/clients/api/", "server/clients/rpc/http_counters.h", "server/common/config/", "server/common/obs/", "server/common/system/",
         "server/common/threads/mailbox.h", "server/common/tls/", "storage/auth/", "storage/fs/disk_budget.h", "storage/fs/etcd_marker_file.h", "rendezvous/doctor.", "raft/base/"}},
-      // The node loop and its parts.
+      // The replicated core.
+      {"server/state/", {"server/common/layer.h", "server/common/protocol/v3_kinds.h", "raft/", "storage/engine/engine.h", "storage/v2/", "storage/mvcc/",
+        "storage/lease/", "storage/watch/", "storage/auth/", "storage/service/", "storage/etcd_api/", "rendezvous/quota.pb.h"}},
       {"server/coordination/calls/", {"server/common/protocol/", "server/state/", "raft/base/"}},
       {"server/coordination/", {"server/coordination/calls/", "server/common/protocol/", "server/state/", "server/common/config/auto_compaction.h",
-        "storage/etcd_api/", "rendezvous/", "raft/"}},
-      {"server/node/requests/", {"raft/core.h", "server/coordination/", "server/coordination/calls/", "server/common/protocol/",
+        "storage/etcd_api/", "raft/"}},
+      {"server/node/requests/", {"raft/core.h", "server/coordination/", "server/common/system/clock.h", "server/common/protocol/",
         "server/state/", "server/common/obs/logging.h", "server/common/threads/snapshotter.h", "storage/auth/", "storage/etcd_api/",
         "storage/mvcc/", "storage/v2/", "storage/watch/", "rendezvous/", "raft/base/"}},
+      {"server/coordination/transport/", {"server/common/tls/", "server/common/threads/loop_executor.h", "server/common/obs/logging.h", "client/net/",
+        "raft/"}},
+      {"server/node/", {"server/node/requests/", "server/coordination/", "server/state/", "server/common/", "storage/auth/", "storage/etcd_api/",
+        "storage/engine/engine.h", "storage/fs/disk_budget.h", "storage/mvcc/key_index.h", "storage/mvcc/wire_fields.h", "raft/"}},
+      // A member's life.
       {"server/lifecycle/backups/", {"server/common/protocol/", "server/common/config/options.h", "server/common/obs/logging.h", "server/common/system/",
         "server/common/threads/background_pacer.h", "storage/backup/backup.h", "storage/etcd_api/", "storage/fs/", "storage/snapshot/dump_file.h", "raft/base/"}},
-      // The data directory, and what happens to it before a node runs.
       {"server/lifecycle/directory/", {"server/common/config/", "server/coordination/cluster_info.", "server/state/", "server/common/system/", "server/common/obs/logging.h",
         "server/common/threads/snapshot_point.h", "storage/engine/", "storage/fs/", "storage/snapshot/", "storage/wal/", "raft/"}},
       {"server/lifecycle/founding/", {"server/lifecycle/directory/", "server/common/config/", "server/coordination/cluster_info.", "server/common/protocol/api.h",
@@ -104,7 +105,7 @@ const std::vector<Arrow>& arrows() {
         "server/common/tls/member_tls.h", "server/coordination/transport/cluster_query.h", "storage/etcd_files/etcd_hashes.h", "storage/snapshot/snapshot_file.h", "raft/"}},
       {"server/lifecycle/migration/", {"server/lifecycle/directory/", "server/clients/auth/crypto.h", "server/common/config/", "server/coordination/cluster_info.", "server/state/",
         "server/common/system/", "server/common/obs/logging.h", "storage/", "raft/base/"}},
-      {"server/lifecycle/recovery/", {"server/lifecycle/migration/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/lifecycle/backups/backup_directory.h", "server/common/config/",
+      {"server/lifecycle/recovery/", {"server/common/layer.h", "server/lifecycle/migration/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/lifecycle/backups/backup_directory.h", "server/common/config/",
         "server/coordination/cluster_info.", "server/state/", "server/common/system/", "server/common/obs/logging.h", "server/clients/rpc/early_listen.h",
         "server/common/threads/snapshot_point.h", "server/node/requests/readiness.h", "server/common/tls/member_tls.h", "storage/", "raft/"}},
       {"server/lifecycle/passwords/", {"server/lifecycle/recovery/", "server/lifecycle/directory/", "server/clients/api/audit_log.h", "server/clients/auth/", "server/common/config/", "server/common/protocol/api.h",
@@ -112,20 +113,34 @@ const std::vector<Arrow>& arrows() {
       {"server/lifecycle/startup/", {"server/lifecycle/passwords/", "server/lifecycle/recovery/", "server/lifecycle/migration/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/clients/auth/jwt.h",
         "server/common/config/", "server/coordination/cluster_info.", "server/coordination/size_keeper.h", "server/common/system/", "server/common/obs/logging.h",
         "server/common/tls/certificate_checks.h", "storage/fs/", "raft/base/"}},
-      {"server/node/", {"server/lifecycle/backups/", "server/doctor/doctor.h", "storage/etcd_api/", "storage/mvcc/key_index.h", "storage/mvcc/wire_fields.h",
-        "server/lifecycle/startup/", "server/lifecycle/passwords/stored_users.h", "server/lifecycle/recovery/", "server/lifecycle/founding/", "server/lifecycle/directory/", "server/node/requests/", "server/coordination/", "server/coordination/calls/", "server/clients/auth/",
-        "server/common/protocol/", "server/coordination/transport/", "server/common/threads/", "server/common/config/", "server/common/system/", "server/common/obs/",
-        "server/state/", "storage/auth/", "storage/engine/engine.h", "storage/engine/rocks_engine.h", "storage/engine/rocks_version.h",
-        "storage/fs/disk_budget.h", "storage/v2/v2_node.h", "rendezvous/", "raft/"}},
+      {"server/lifecycle/member/", {"server/lifecycle/", "server/node/", "server/coordination/", "server/state/", "server/doctor/doctor.h",
+        "server/clients/auth/", "server/common/", "storage/engine/", "storage/fs/disk_budget.h", "storage/etcd_api/", "storage/auth/", "raft/"}},
+      // Training.
+      {"server/training/state/", {"server/state/", "server/common/protocol/memory_plan.h", "storage/auth/", "storage/engine/engine.h", "rendezvous/", "raft/base/"}},
+      {"server/training/monitoring/", {"server/training/state/", "server/node/requests/call_service.h", "server/node/limit_metrics.h", "server/common/obs/",
+        "storage/auth/policy.h", "rendezvous/", "raft/base/"}},
+      {"server/training/calls/", {"server/training/", "server/node/requests/", "server/coordination/calls/", "server/state/", "server/common/protocol/",
+        "server/common/obs/logging.h", "storage/mvcc/wire_fields.h", "rendezvous/", "raft/base/"}},
+      {"server/training/api/", {"server/clients/api/", "server/clients/auth/", "rendezvous/", "raft/base/"}},
+      {"server/training/tcpstore/", {"server/common/protocol/", "server/clients/client_port/", "server/clients/api/", "server/clients/auth/", "server/clients/rpc/", "server/common/obs/", "server/common/config/options.h",
+        "rendezvous/", "client/net/", "raft/base/"}},
+      {"server/layer.cc", {"server/training/", "server/common/layer.h"}},
       {"server/main.cc", {"server/", "storage/", "client/cli/cli.h", "client/net/", "raft/"}},
   };
   return all;
 }
 
+/// All that the store may include of rendezvous/: the parts of rallypoint.v1 that are about the cluster.
+const std::vector<std::string_view> kClusterApi = {
+    "rendezvous/cluster_methods.h", "rendezvous/method.h",   "rendezvous/inspect_page.h", "rendezvous/doctor.pb.h",
+    "rendezvous/inspect.pb.h",      "rendezvous/quota.pb.h", "rendezvous/series.pb.h",    "rendezvous/tokens.pb.h",
+};
+
 /// Folders and files that promise to be pure: same input, same output, whatever the machine does.
 const std::vector<std::string_view> kPure = {
     "raft/",           "storage/v2/",   "storage/mvcc/",         "storage/lease/",         "storage/watch/",
-    "storage/auth/",   "rendezvous/",   "server/state/",         "server/coordination/calls/",          "server/coordination/",
+    "storage/auth/",   "rendezvous/",   "server/state/",         "server/coordination/",
+    "storage/service/", "server/training/state/", "server/training/calls/",
     "server/doctor/examinations.", "server/doctor/findings.", "server/doctor/cluster_checks.", "server/doctor/member_checks.",
     "server/doctor/observations.",
     "server/training/monitoring/series_store.", "server/training/monitoring/time_track.", "server/training/monitoring/job_metrics.",
@@ -135,6 +150,7 @@ const std::vector<std::string_view> kPure = {
 /// The exceptions within those folders.
 const std::vector<std::string_view> kNotPure = {
     "raft/base/check.cc",                  // prints a message before it aborts
+    "server/coordination/transport/",      // has the sockets
     "server/training/calls/job_log.cc",          // logs the events of jobs
     "server/node/requests/published_policy.h",  // shares the policy with the net loops
     "server/training/calls/store_replies.cc",    // logs refused requests
@@ -168,8 +184,8 @@ std::string_view code_of(std::string_view line) {
 
 std::optional<std::string> included_by(std::string_view line) {
   constexpr std::string_view kInclude = "#include \"";
-  if (!line.starts_with(kInclude)) return std::nullopt;
-  const size_t end = line.find('"', kInclude.size());
+  if (!line.starts_with(kInclude) && !starts_with_any(line, {"#include <server/", "#include <rendezvous/"})) return std::nullopt;
+  const size_t end = line.find_first_of("\">", kInclude.size());
   return end == std::string_view::npos ? std::nullopt : std::optional(std::string(line.substr(kInclude.size(), end - kInclude.size())));
 }
 
@@ -181,8 +197,13 @@ const Arrow* row_of(std::string_view path, const std::vector<Arrow>& rules) {
   return best;
 }
 
+bool is_training(std::string_view path) {
+  return starts_with_any(path, {"server/training/", "server/layer.cc", "rendezvous/"}) && !starts_with_any(path, kClusterApi);
+}
+
 bool may_include(std::string_view path, std::string_view target, const std::vector<Arrow>& rules = arrows()) {
   if (path.starts_with("tests/")) return true;
+  if (is_training(target) && !is_training(path) && !path.starts_with("client/")) return false;
   const Arrow* from = row_of(path, rules);
   const Arrow* to = row_of(target, rules);
   if (from == nullptr || to == nullptr) return false;  // A new folder needs a row.
@@ -321,17 +342,28 @@ TEST(TidyRules, SeeAForbiddenArrow) {
   EXPECT_TRUE(may_include("tests/sim/node.cc", "server/node/node_loop.h"));
 }
 
+TEST(TidyRules, KeepTrainingOutOfTheStore) {
+  EXPECT_FALSE(may_include("server/state/state_machine.h", "server/training/state/rally_state.h"));
+  EXPECT_FALSE(may_include("server/node/requests/requests.cc", "rendezvous/methods.h"));
+  EXPECT_FALSE(may_include("server/clients/api/gate.cc", "rendezvous/job.pb.h"));
+  EXPECT_FALSE(may_include("server/main.cc", "server/training/tcpstore/listen.h"));
+  EXPECT_FALSE(may_include("rendezvous/cluster_methods.h", "rendezvous/run/run.h"));
+  EXPECT_THAT(check_source("server/node/x.cc", {"#include <rendezvous/part.h>"}), ElementsAre(HasSubstr("no arrow leads")));
+  EXPECT_TRUE(may_include("server/node/requests/inspect_reads.cc", "rendezvous/cluster_methods.h"));
+  EXPECT_TRUE(may_include("server/layer.cc", "server/training/state/training_state.h"));
+}
+
 TEST(TidyRules, CannotAllowACycle) {
   const std::vector<Arrow> cyclic = {{"low/", {"high/"}}, {"high/", {"low/"}}};
   EXPECT_TRUE(may_include("high/a.cc", "low/b.h", cyclic));
   EXPECT_FALSE(may_include("low/b.cc", "high/a.h", cyclic));
   EXPECT_FALSE(may_include("server/common/config/options.h", "server/coordination/auto_compactor.h"));
-  EXPECT_FALSE(may_include("server/training/calls/agent_liveness.cc", "server/node/requests/requests.h"));
+  EXPECT_FALSE(may_include("server/coordination/lease_renewals.cc", "server/node/requests/requests.h"));
   EXPECT_FALSE(may_include("server/loose_file.cc", "server/common/protocol/api.h"));
 }
 
 TEST(TidyRules, MakeEachFolderOneLayer) {
-  for (const Arrow& arrow : arrows()) EXPECT_TRUE(arrow.from.ends_with("/") || arrow.from == "server/main.cc") << arrow.from;
+  for (const Arrow& arrow : arrows()) EXPECT_TRUE(arrow.from.ends_with("/") || arrow.from.ends_with(".cc")) << arrow.from;
 }
 
 TEST(TidyRules, SeeWhatIsNotPure) {

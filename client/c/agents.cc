@@ -7,6 +7,7 @@
 #include "client/rendezvous_client.h"
 #include "client/tcpstore_proxy.h"
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 
 using namespace rallypoint;
 using namespace rallypoint::client;

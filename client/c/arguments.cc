@@ -8,6 +8,7 @@
 
 #include "client/c/fork_safety.h"
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 #include "raft/base/txn_nesting.h"
 
 namespace rallypoint::client::binding {

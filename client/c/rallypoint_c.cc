@@ -10,6 +10,7 @@
 #include "client/net/tls_context.h"
 #include "client/rally_methods.h"
 #include "client/rendezvous_client.h"
+#include "raft/base/reason.h"
 
 using namespace rallypoint;
 using namespace rallypoint::client;

@@ -10,6 +10,7 @@
 #include "client/lease.h"
 #include "client/watch.h"
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 
 using namespace rallypoint;
 using namespace rallypoint::client;

@@ -11,6 +11,7 @@
 #include "client/channel/grpc_status.h"
 #include "client/net/unix_socket.h"
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 

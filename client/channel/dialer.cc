@@ -4,6 +4,8 @@
 #include <random>
 #include <utility>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::client {
 namespace {
 

@@ -6,6 +6,7 @@
 
 #include "client/method.h"
 #include "raft/base/movable.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 namespace {

@@ -4,6 +4,7 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 namespace {

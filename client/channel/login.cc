@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "raft/base/option_text.h"
+#include "raft/base/reason.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "storage/etcd_api/rpc.pb.h"
 

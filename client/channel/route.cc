@@ -7,6 +7,8 @@
 #include <mutex>
 #include <utility>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::client {
 namespace {
 

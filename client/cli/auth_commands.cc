@@ -9,6 +9,7 @@
 #include "client/cli/terminal.h"
 #include "client/cli/token_commands.h"
 #include "client/kv.h"
+#include "raft/base/reason.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {

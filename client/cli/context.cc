@@ -11,6 +11,7 @@
 #include "client/cli/outage.h"
 #include "client/cli/terminal.h"
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "raft/base/saved_text.h"
 #include "raft/base/visible_text.h"
 

@@ -10,6 +10,7 @@
 #include "client/cli/command.h"
 #include "client/cli/options.h"
 #include "raft/base/cluster_version.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client::cli {
 namespace {

@@ -5,6 +5,7 @@
 #include <set>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client::cli {
 

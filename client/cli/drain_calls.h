@@ -6,6 +6,7 @@
 #include <string_view>
 
 #include "client/cli/command.h"
+#include "client/rally_methods.h"
 
 namespace rallypoint::client::cli {
 

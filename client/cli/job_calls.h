@@ -10,6 +10,7 @@
 
 #include "client/cli/job_text.h"
 #include "client/cli/session.h"
+#include "client/rally_methods.h"
 #include "rendezvous/inspect.pb.h"
 
 namespace rallypoint::client::cli {

@@ -5,6 +5,7 @@
 #include "client/cli/options.h"
 #include "client/cli/text.h"
 #include "client/lease.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client::cli {
 namespace {

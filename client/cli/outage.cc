@@ -9,6 +9,7 @@
 
 #include "client/cli/survey.h"
 #include "client/net/tls_files.h"
+#include "raft/base/reason.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {

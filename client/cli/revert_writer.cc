@@ -9,6 +9,8 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::client::cli {
 namespace {
 

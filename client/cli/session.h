@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "client/channel.h"
-#include "client/rally_methods.h"
 #include "client/v3_methods.h"
 
 namespace rallypoint::client::cli {

@@ -10,6 +10,7 @@
 
 #include "client/cli/text.h"
 #include "raft/base/cluster_advice.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client::cli {
 namespace {

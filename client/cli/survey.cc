@@ -11,6 +11,7 @@
 #include "client/endpoint.h"
 #include "client/net/resolver.h"
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client::cli {
 namespace {

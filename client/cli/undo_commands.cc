@@ -20,6 +20,7 @@
 #include "client/cli/terminal.h"
 #include "raft/base/base64.h"
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {

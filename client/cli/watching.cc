@@ -3,6 +3,7 @@
 #include <chrono>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client::cli {
 

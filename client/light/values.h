@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "client/options.h"
+#include "raft/base/reason.h"
 #include "raft/base/status.h"
 
 namespace rallypoint::light {

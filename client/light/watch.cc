@@ -6,6 +6,7 @@
 #include "client/client.h"
 #include "client/light/client.h"
 #include "client/light/convert.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::light {
 

@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "client/channel/grpc_status.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 namespace {

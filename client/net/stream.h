@@ -67,7 +67,7 @@ class Stream {
 
   /// True if TLS itself failed, for example because of a certificate. A retry would fail in the same way.
   [[nodiscard]] bool has_tls_failure() const { return tls_ && !tls_->failure().empty(); }
-  [[nodiscard]] Reason failure_reason() const { return tls_ ? tls_->failure_reason() : Reason::kNone; }
+  [[nodiscard]] Reason failure_reason() const { return tls_ ? tls_->failure_reason() : Reason{}; }
   /// Returns the text for an error of this stream.
   [[nodiscard]] std::string describe(const Error& error) const {
     return has_tls_failure() ? tls_->failure() : error.message();

@@ -9,6 +9,7 @@
 #include "client/net/tls_chain.h"
 #include "client/net/tls_stream.h"
 #include "raft/base/host_port.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::net {
 namespace {

@@ -7,6 +7,7 @@
 #include <tuple>
 
 #include "client/net/tls_config.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::net {
 namespace {

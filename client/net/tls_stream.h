@@ -12,7 +12,7 @@
 #include <utility>
 #include <vector>
 
-#include "raft/base/reason.h"
+#include "raft/base/status.h"
 
 struct bio_st;
 struct ssl_st;
@@ -84,7 +84,7 @@ class TlsStream {
   bool has_input_ = false;
   bool socket_drained_ = false;  ///< The current call does not read the socket again.
   bool input_ended_ = false;
-  Reason failure_reason_ = Reason::kNone;
+  Reason failure_reason_ = Reason{};
   std::string server_;  ///< It is "host:port" on a client, and empty on a server.
   std::string host_;    ///< The server's certificate must be valid for it. It is empty on a server.
   std::string failure_;

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::client {
 
 LeaseSession::LeaseSession(int64_t id, Duration ttl, Instant granted_at) : id_(id), ttl_(ttl), lives_until_(granted_at + ttl) {}

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "client/rally_methods.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::client {
 

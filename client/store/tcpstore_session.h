@@ -68,7 +68,7 @@ class TcpStoreSession : public std::enable_shared_from_this<TcpStoreSession>, pr
   size_t later_bytes_ = 0;          ///< of all that were prepared since there was none
   std::optional<tcpstore::Message> peeked_;  ///< the message behind them
   std::optional<Instant> list_arrived_;  ///< of the list read for which the cache was refreshed
-  Reason refusal_reason_ = Reason::kNone;  ///< of the answer that ends the connection
+  Reason refusal_reason_ = Reason{};  ///< of the answer that ends the connection
   bool bare_keys_ = false;
   bool heard_ = false;
   bool reading_ = false;

@@ -6,6 +6,8 @@
 #include <system_error>
 #include <utility>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::known_texts {
 namespace {
 

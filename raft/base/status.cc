@@ -1,5 +1,7 @@
 #include "raft/base/status.h"
 
+#include "raft/base/reason.h"
+
 namespace rallypoint {
 
 const char* code_name(Code code) {

@@ -6,15 +6,20 @@
 // Code that must tell two errors of one code apart reads reason(), and never the message.
 #pragma once
 
+#include <cstdint>
 #include <ostream>
 #include <string>
 #include <utility>
 #include <variant>
 
 #include "raft/base/check.h"
+#ifndef RALLY_ONLY_DECLARE_REASON  // Users of the library get the reasons with this header.
 #include "raft/base/reason.h"
+#endif
 
 namespace rallypoint {
+
+enum class Reason : uint8_t;
 
 /// gRPC status codes (numbers are the wire's), and kOutcomeUnknown above them.
 enum class Code : int {
@@ -44,7 +49,7 @@ const char* code_name(Code code);
 class [[nodiscard]] Status {
  public:
   Status() = default;
-  Status(Code code, std::string message, Reason reason = Reason::kNone) : code_(code), reason_{reason}, message_(std::move(message)) {}
+  Status(Code code, std::string message, Reason reason = Reason{}) : code_(code), reason_{reason}, message_(std::move(message)) {}
 
   static Status ok() { return {}; }
   /// The error with etcd's code and text. The reason must be one of RALLY_ETCD_REASONS.
@@ -80,7 +85,7 @@ class [[nodiscard]] Status {
   };
 
   Code code_ = Code::kOk;
-  UncomparedReason reason_{Reason::kNone};  ///< It fits into the padding before the message.
+  UncomparedReason reason_{Reason{}};  ///< It fits into the padding before the message.
   std::string message_;
 };
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/reason.h"
 #include "raft/base/wrapping.h"
 #include "raft/base/yield.h"
 #include "rendezvous/counted_bytes.h"

@@ -2,6 +2,7 @@
 // suspects a hang, or when hang_ms or stall_ms has passed. Only those two limits end a round.
 #include <algorithm>
 
+#include "raft/base/reason.h"
 #include "rendezvous/job/evidence.h"
 #include "rendezvous/job/job.h"
 #include "rendezvous/run/run.h"

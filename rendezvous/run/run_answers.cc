@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/check.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run_holds.h"

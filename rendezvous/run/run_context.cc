@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "raft/base/check.h"
+#include "raft/base/reason.h"
 #include "rendezvous/row_hash.h"
 
 namespace rallypoint::rendezvous {

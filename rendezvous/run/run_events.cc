@@ -1,6 +1,7 @@
 // Run: the public events. Each one checks the request and passes it to the parts, and then the run settles.
 #include "raft/base/check.h"
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "rendezvous/run/run.h"
 

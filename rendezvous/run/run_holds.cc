@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/reason.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/job_words.h"
 

@@ -16,6 +16,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "raft/base/reason.h"
 #include "rendezvous/job_words.h"
 
 namespace rallypoint::rendezvous {

@@ -4,6 +4,7 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/check.h"
+#include "raft/base/reason.h"
 #include "raft/base/yield.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/tcpstore/cache_rules.h"

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/reason.h"
 #include "rendezvous/row_hash.h"
 #include "rendezvous/store/store_caching.h"
 #include "rendezvous/store/store_ports.h"

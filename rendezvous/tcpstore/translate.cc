@@ -6,6 +6,7 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/check.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::tcpstore {
 namespace {

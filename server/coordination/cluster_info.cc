@@ -5,7 +5,9 @@
 #include <algorithm>
 #include <cstring>
 
+#include "raft/base/reason.h"
 #include "raft/base/url_text.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -15,13 +15,15 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/status.h"
 #include "raft/core.h"
 #include "raft/membership.h"
 #include "server/common/protocol/api.h"
 #include "server/coordination/cluster_info.pb.h"
-#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
+
+class StateMachine;
 
 /// 64 bits of SHA-256, never 0.
 [[nodiscard]] uint64_t hash_of(const std::string& text);

@@ -5,8 +5,8 @@
 #include <cstdio>
 #include <set>
 
-#include "server/state/command.pb.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/command.pb.h"
 #include "storage/etcd_api/rpc.pb.h"
 
 namespace rallypoint::server {

@@ -7,6 +7,7 @@
 
 #include "server/state/command.pb.h"
 #include "server/state/entry.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -18,9 +18,10 @@
 #include <vector>
 
 #include "raft/core.h"
-#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
+
+class StateMachine;
 
 /// Identifies a command (server/state/sessions.h).
 struct CommandId {

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "server/coordination/cluster_info.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -12,9 +12,10 @@
 #include <string>
 
 #include "server/coordination/cluster_info.pb.h"
-#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
+
+class StateMachine;
 
 class MemberConditions {
  public:

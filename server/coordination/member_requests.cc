@@ -1,6 +1,7 @@
 #include "server/coordination/member_requests.h"
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "server/coordination/cluster_info.h"
 

@@ -2,6 +2,7 @@
 
 #include "raft/base/known_texts.h"
 #include "server/coordination/cluster_info.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -12,9 +12,10 @@
 #include "raft/core.h"
 #include "server/coordination/member_requests.h"
 #include "server/coordination/size_keeper.h"
-#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
+
+class StateMachine;
 
 class MembershipCoordinator {
  public:

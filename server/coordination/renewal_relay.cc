@@ -1,5 +1,6 @@
 #include "server/coordination/renewal_relay.h"
 
+#include "raft/base/reason.h"
 #include "server/common/protocol/errors.h"
 #include "storage/etcd_api/rpc.pb.h"
 

@@ -11,6 +11,7 @@
 #include "raft/base/server_bug.h"
 #include "raft/base/url_text.h"
 #include "server/coordination/cluster_info.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 namespace {

@@ -25,9 +25,10 @@
 
 #include "raft/core.h"
 #include "server/coordination/cluster_info.pb.h"
-#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
+
+class StateMachine;
 
 /// The conditions under which this member, as the leader, takes a process that asks to join.
 struct JoinPolicy {

@@ -11,8 +11,9 @@
 #include "raft/base/cluster_advice.h"
 #include "raft/base/compat.h"
 #include "raft/base/known_texts.h"
-#include "server/doctor/check.h"
+#include "raft/base/reason.h"
 #include "server/common/protocol/api.h"
+#include "server/doctor/check.h"
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server::doctor {

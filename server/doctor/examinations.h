@@ -18,9 +18,9 @@
 #include <map>
 #include <optional>
 
+#include "server/common/protocol/api.h"
 #include "server/doctor/messages.pb.h"
 #include "server/doctor/observations.h"
-#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

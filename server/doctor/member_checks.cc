@@ -7,8 +7,8 @@
 
 #include "raft/base/cluster_version.h"
 #include "raft/base/compat.h"
-#include "server/doctor/check.h"
 #include "server/common/protocol/memory_plan.h"
+#include "server/doctor/check.h"
 
 namespace rallypoint::server::doctor {
 namespace {

@@ -6,11 +6,11 @@
 #include <utility>
 
 #include "raft/base/yield.h"
+#include "server/common/obs/logging.h"
+#include "server/common/protocol/v3_kinds.h"
 #include "server/coordination/cluster_info.h"
 #include "server/node/work_timer.h"
-#include "server/common/obs/logging.h"
 #include "server/state/entry.h"
-#include "server/common/protocol/v3_kinds.h"
 #include "storage/mvcc/wire_fields.h"
 
 namespace rallypoint::server {
@@ -184,15 +184,11 @@ void Applier::retire_former_states() {
 
 void Applier::update_leader_timers() {
   const bool leads = replica_.is_established_leader();
-  AgentLiveness& agents = observers_.requests.agent_liveness();
-  if (leads && !agents.is_promoted()) {
-    agents.promote(replica_.machine->rally().runs(), replica_.now);
-    // liveness::leaderless_limit() assumes that a cut-off leader has no successor for an election timeout.
-    const raft::Config& config = replica_.settings.raft;
-    agents.put_off(
-        Duration::micros(replica_.settings.tick.us * (config.election_ticks - config.silence_ticks())));
-  }
-  if (!leads && agents.is_promoted()) agents.demote();
+  const raft::Config& config = replica_.settings.raft;
+  const Duration early_by =
+      Duration::micros(replica_.settings.tick.us * (config.election_ticks - config.silence_ticks()));
+  observers_.requests.service().set_role({replica_.soft.leader, replica_.is_leader(), leads, early_by},
+                                         replica_.context());
 
   // From cluster version 2 on, leases expire by the cluster time in the log.
   const bool times_leases = leads && replica_.machine->cluster_version() < since::kLeaseTimeInLog;

@@ -53,7 +53,7 @@ class Applier {
   /// Closes replaced states whose last read has ended. Call this at each tick.
   void retire_former_states();
 
-  /// Starts or stops the timers of agents and leases, which only an established leader runs.
+  /// Starts or stops the timers of leases and of the service, which only an established leader runs.
   void update_leader_timers();
   /// Stops this member because it was removed from the cluster.
   void on_removed(const std::string& why);

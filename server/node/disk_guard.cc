@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "server/lifecycle/member/room_wait.h"
 #include "server/common/obs/logging.h"
 #include "server/state/command.pb.h"
 #include "storage/mvcc/key_index.h"
@@ -27,10 +26,8 @@ constexpr const char* kLateLeasesText =
     "delete some keys and run 'rallypoint compact REVISION'";
 
 int64_t stored_data_bytes(const StateMachine& machine) {
-  const RallyState& rally = machine.rally();
   return machine.v3().keyspace().live_bytes() + machine.tree().bytes() + machine.tree().history().bytes() +
-         rally.store().use().bytes +
-         static_cast<int64_t>(rally.jobs().open_bytes() + rally.jobs().ended_bytes());
+         machine.service().summary().stored_bytes;
 }
 
 WriteCost cost_of_call(const Request& request, const WriteCosts& costs) {
@@ -39,7 +36,7 @@ WriteCost cost_of_call(const Request& request, const WriteCosts& costs) {
   if (const auto* write = std::get_if<V2Write>(&request)) return costs.of_v2(write->request);
   const auto* call = std::get_if<RallyCall>(&request);
   if (call == nullptr || !call->logged) return {};
-  return costs.of_rally(call->kind, call->message.view(), call->idempotency_key);
+  return costs.of_service({call->kind, call->message.view(), {.text = call->idempotency_key}, {}});
 }
 
 /// An upper bound of the room that WriteAdmission demands for it.
@@ -61,6 +58,12 @@ bool does_garbage_block_snapshot(const Replica& replica, const MemberConditions&
 }
 
 }  // namespace
+
+std::string advise_on_room(const storage::DiskBudget& budget, const std::string& data_dir,
+                           uint64_t needed_bytes, const std::string& purpose) {
+  return budget.describe_need(data_dir, needed_bytes) + " " + purpose +
+         "; free or add space on it, and this member goes on by itself";
+}
 
 void DiskGuard::on_measured(const storage::DiskBudget& budget, bool has_large_backup) {
   budget_ = budget;

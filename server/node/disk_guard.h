@@ -112,4 +112,8 @@ class DiskGuard final : public DiskRoom {
   std::optional<Reclaimed> reclaimed_;  ///< empty until the first defragmentation on a full disk
 };
 
+/// What a member tells its operator while it waits for room, with or without its node.
+std::string advise_on_room(const storage::DiskBudget& budget, const std::string& data_dir,
+                           uint64_t needed_bytes, const std::string& purpose);
+
 }  // namespace rallypoint::server

@@ -4,8 +4,8 @@
 #include <utility>
 
 #include "server/common/obs/logging.h"
-#include "server/state/command.pb.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/command.pb.h"
 #include "storage/mvcc/key_index.h"
 
 namespace rallypoint::server {
@@ -170,7 +170,7 @@ void Maintenance::propose_auto_compaction() {
 }
 
 void Maintenance::delete_compacted_rows(uint64_t room_bytes) {
-  if (room_bytes == 0) return replica_.machine->free_ended_store_keys(kDeletedRowsPerSlice);
+  if (room_bytes == 0) return replica_.machine->free_ended(kDeletedRowsPerSlice);
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
   // An installed snapshot makes the count begin again.
   const uint64_t all_puts = keyspace.counts().puts;

@@ -10,12 +10,12 @@
 #include <vector>
 
 #include "raft/core.h"
-#include "server/coordination/cluster_info.pb.h"
 #include "server/common/protocol/api.h"
+#include "server/common/threads/log_loop.h"
+#include "server/coordination/cluster_info.pb.h"
 #include "server/node/requests/long_reads.h"
 #include "server/node/requests/snapshot_streams.h"
 #include "server/state/state_machine.h"
-#include "server/common/threads/log_loop.h"
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
@@ -23,6 +23,7 @@ namespace rallypoint::server {
 class TransportStats;
 
 /// The messages between members that are not part of Raft. The numbers are part of the peer protocol.
+/// The CallService has 7, 8, 10 and 11.
 enum PeerAppType : uint8_t {
   kForwardedCommands = 1,
   kLeaseQuestions = 2,
@@ -30,11 +31,7 @@ enum PeerAppType : uint8_t {
   kMemberChange = 4,
   kMemberChangeAnswer = 5,
   kDigestReport = 6,
-  kAgentReport = 7,
-  kAgentReportAll = 8,  ///< the leader has missed a report and asks for a full one
-  kDoctorMessage = 9,   ///< Node gives these to the Doctor, and not to the node loop
-  kLighthouseQuestions = 10,
-  kLighthouseAnswers = 11,
+  kDoctorMessage = 9,  ///< Node gives these to the Doctor, and not to the node loop
   kRestartNotice = 12,
   kMemberCondition = 13,
   kRelayedRenewals = 14,
@@ -50,7 +47,7 @@ constexpr bool is_urgent_app(uint8_t type, size_t bytes) {
 
 struct PeerApp {
   NodeId from;
-  uint8_t type;  ///< a PeerAppType; unknown types are ignored
+  uint8_t type;  ///< a PeerAppType, or a type of the service; others are ignored
   Bytes payload;
 };
 /// The process of a peer has ended.

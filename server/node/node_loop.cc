@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "raft/base/yield.h"
+#include "server/common/obs/logging.h"
 #include "server/node/freshness_facts.h"
 #include "server/node/work_timer.h"
-#include "server/common/obs/logging.h"
 
 namespace rallypoint::server {
 namespace {
@@ -15,8 +15,6 @@ namespace {
 /// Periods in ticks of 10 ms.
 constexpr uint64_t kTenthOfSecondTicks = 10;
 constexpr uint64_t kSecondTicks = 100;
-/// The check visits every held call of a member that is not current.
-constexpr Duration kAgentCheckInterval = Duration::millis(100);
 /// How long a leader that shuts down waits for a successor. The whole exit should take at most 100 ms.
 constexpr Duration kShutdownTransferTimeout = Duration::millis(60);
 
@@ -36,7 +34,8 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
                .machine = std::move(machine),
                .core = raft::Core(settings.raft, settings.seed, std::move(restored)),
                .now = time.monotonic()},
-      requests_(id(), replica_.settings.requests, settings.election_timeout()),
+      requests_(id(), replica_.settings.requests, settings.election_timeout(),
+                {&time, replica_.callbacks.send_app}),
       membership_(id(), settings.election_timeout()),
       digests_(id(), settings.digest_period, settings.state.newest),
       log_compactor_(replica_),
@@ -52,7 +51,7 @@ NodeLoop::NodeLoop(const NodeSettings& settings, raft::RestoredState restored,
   if (settings.has_size_file || settings.wanted_size != 0) set_wanted_size(settings.wanted_size);
   requests_.set_interceptor([this](const Request& request) { return try_handle(request); });
   requests_.checks().connect(disk_guard_, settings.guard);
-  requests_.start(settings.raft, replica_.core, {*replica_.machine, replica_.now, replica_.position()});
+  requests_.start(settings.raft, replica_.core, replica_.context());
   disk_guard_.on_measured(settings.disk);
   update_freshness();
   view_.publish();
@@ -85,13 +84,13 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   handle_events(std::move(events));
   if (ticks_.next() <= now) tick(last_active);
   // 2. All commands from step 1 share one log write. Disks and followers work on it during the later steps.
-  peers_.serve_lighthouses();
+  step_service(CallService::Step::kBeforeProposals);
   replicate();
   // 3. These need the leader and the state as step 2 left them. Lease questions become reads of step 4.
   peers_.send_member_changes();
   peers_.send_lease_questions();
   peers_.send_relayed_renewals();
-  peers_.send_agent_report();
+  step_service(CallService::Step::kAfterProposals);
   // 4. Reads wait for an index that step 2 may have applied. All new reads share one read index.
   serve_reads();
   update_freshness();
@@ -160,8 +159,7 @@ void NodeLoop::tick(Instant last_active) {
     if (elapsed.every(kTenthOfSecondTicks) && time_keeper_.stall(now) > ordinary)
       machine.v3().lessor().put_off(time_keeper_.take_stall(now, ordinary));
     requests_.lease_coordinator().tick(machine, now, replica_.soft.term);
-    requests_.agent_liveness().tick(machine.rally().runs(), requests_.proposals(), now,
-                                    time_keeper_.cluster_time(now), replica_.soft.term);
+    step_service(CallService::Step::kLeaderTick);
     if (elapsed.every(kTenthOfSecondTicks) && !disk_guard_.stops_growth())
       requests_.v3().clear_quota_alarm(machine, now);
     if (elapsed.every(kTenthOfSecondTicks)) keep_size();
@@ -228,15 +226,13 @@ void NodeLoop::update_freshness() {
   requests_.update_freshness(freshness_facts(replica_, requests_, conditions_, disk_guard_), active_at_);
   conditions_.own().set_is_lagging(requests_.freshness().is_lagging());
   if (requests_.freshness().state() != before) view_.publish();
-  if (replica_.now - agents_checked_at_ < kAgentCheckInterval) return;
-  agents_checked_at_ = replica_.now;
-  requests_.rally().send_away({machine(), replica_.now, replica_.position()});
+  step_service(CallService::Step::kAfterReads);
 }
 
 void NodeLoop::send_replies() {
   StateMachine& machine = *replica_.machine;
   peers_.send_lease_answers();
-  peers_.serve_lighthouses();  // Steps 2 and 4 may have committed or confirmed a quorum.
+  step_service(CallService::Step::kBeforeReplies);
   requests_.v3().answer_progress(machine, replica_.position());
   for (SnapshotJob& job : requests_.v3().snapshots().take_jobs(replica_.applied())) {
     applier_.write_changes();
@@ -277,8 +273,7 @@ void NodeLoop::start_read_tasks() {
 
 void NodeLoop::take_sample() {
   const bool is_current = replica_.has_leader() && !replica_.is_loading() && service_state().is_current();
-  monitor_.sample(view_.view(), is_current ? &machine().rally().jobs() : nullptr,
-                  requests_.rally().cluster_now(machine(), replica_.now));
+  monitor_.sample(view_.view(), replica_.context(), is_current);
 }
 
 void NodeLoop::plan_next_turn() {
@@ -332,7 +327,7 @@ void NodeLoop::handle(std::vector<raft::Message>& messages) {
 void NodeLoop::handle(PeerLost& lost) {
   log_info("a peer's process is gone",
            {{"peer", id_text(lost.peer)}, {"leader", lost.peer == replica_.soft.leader}});
-  requests_.agent_liveness().member_gone(lost.peer, replica_.machine->rally().runs(), replica_.now);
+  requests_.service().member_gone(lost.peer, replica_.context());
   ticks_.discard_idle_ticks();  // The delays of an election start now.
   replica_.core.step(
       raft::LeaderGone{lost.peer, lost.heard_in.is_zero() ? replica_.soft.term : lost.heard_in});

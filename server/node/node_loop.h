@@ -20,12 +20,13 @@
 #include <optional>
 #include <vector>
 
+#include "server/common/threads/mailbox.h"
+#include "server/common/threads/slice_pacer.h"
 #include "server/node/applier.h"
 #include "server/node/disk_guard.h"
 #include "server/node/load_meter.h"
 #include "server/node/log_compactor.h"
 #include "server/node/maintenance.h"
-#include "server/training/monitoring/monitor.h"
 #include "server/node/peer_messages.h"
 #include "server/node/proposer.h"
 #include "server/node/replica.h"
@@ -33,8 +34,6 @@
 #include "server/node/tick_planner.h"
 #include "server/node/time_keeper.h"
 #include "server/node/view_publisher.h"
-#include "server/common/threads/mailbox.h"
-#include "server/common/threads/slice_pacer.h"
 
 namespace rallypoint::server {
 
@@ -73,7 +72,7 @@ class NodeLoop {
   [[nodiscard]] bool is_catching_up() const { return view_.is_catching_up(); }
   [[nodiscard]] ServiceState service_state() const { return view_.service_state(); }
   [[nodiscard]] const PublishedPolicy& published_policy() const { return requests_.published_policy(); }
-  [[nodiscard]] const Monitor& monitor() const { return monitor_; }
+  [[nodiscard]] const ServiceMonitor& monitor() const { return monitor_; }
   [[nodiscard]] NodeId id() const { return replica_.id(); }
   [[nodiscard]] const StateSettings& state_settings() const { return replica_.settings.state; }
   /// The reference is valid until the next turn.
@@ -97,6 +96,7 @@ class NodeLoop {
   void store_commit();
   void take_sample();
   void plan_next_turn();
+  void step_service(CallService::Step step) { requests_.service().step(step, replica_.context()); }
 
   // Long turns (raft/base/yield.h).
   void on_yield();
@@ -162,7 +162,7 @@ class NodeLoop {
   SlicePacer pacer_;
   LoadMeter load_;
   SnapshotRetry snapshot_retry_;
-  Monitor monitor_{replica_.time};
+  ServiceMonitor& monitor_ = requests_.service().monitor();
 
   Mailbox<NodeEvent> mailbox_;
   std::atomic<uint64_t> batches_taken_ = 0;
@@ -174,7 +174,6 @@ class NodeLoop {
   const std::function<void()> yield_handler_ = [this] { on_yield(); };
   bool busy_ = false;  ///< the last turn has left work for the next
   Instant active_at_;  ///< the start of the last turn or yield
-  Instant agents_checked_at_;
   NodeId last_leader_;
   std::optional<Instant> shutdown_deadline_;
 };

@@ -3,8 +3,8 @@
 #include <functional>
 #include <iterator>
 
-#include "server/node/node_loop.h"
 #include "server/common/obs/logging.h"
+#include "server/node/node_loop.h"
 
 namespace rallypoint::server {
 

@@ -8,7 +8,7 @@
 namespace rallypoint::server {
 namespace {
 
-/// A turn of this length extends the deadlines of leases and agents.
+/// A turn of this length extends the deadlines of leases and of the service.
 constexpr Duration kLongTurn = Duration::millis(200);
 
 bool is_serializable_range(const Request& request) {
@@ -95,11 +95,11 @@ void NodeLoop::handle_raft_events_only(std::deque<NodeEvent>& events) {
   }
 }
 
-/// Lease renewals and reports about agents were not handled while the loop was blocked.
+/// Lease renewals and the service's messages were not handled while the loop was blocked.
 void NodeLoop::extend_deadlines(Duration blocked) {
   if (blocked < kLongTurn) return;
   replica_.machine->v3().lessor().put_off(blocked);
-  requests_.agent_liveness().put_off(blocked);
+  requests_.service().extend_deadlines(blocked);
 }
 
 }  // namespace rallypoint::server

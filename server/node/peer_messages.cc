@@ -21,14 +21,11 @@ void PeerMessages::receive(const PeerApp& message) {
       return restart_.on_notice(message.from, message.payload, replica_.now);
     case kMemberCondition:
       return conditions_.on_report(message.from, message.payload, replica_.now);
-    case kAgentReportAll:
-      return requests_.agent_liveness().report_all();
-    case kLighthouseAnswers:
-      return take_lighthouse_answers(message.payload);
     case kMemberChangeAnswer:
       return membership_.on_answer(message.from, message.payload, replica_.soft, replica_.now);
     default:
       if (replica_.is_leader()) receive_as_leader(message);
+      requests_.service().receive(message.from, message.type, message.payload, replica_.context());
   }
 }
 
@@ -39,16 +36,9 @@ void PeerMessages::receive_as_leader(const PeerApp& message) {
     case kLeaseQuestions:
       return requests_.lease_coordinator().on_questions(message.from, message.payload);
     case kRelayedRenewals:
-      return requests_.take_relayed_renewals(message.from, message.payload,
-                                             {*replica_.machine, replica_.now, replica_.position()});
-    case kLighthouseQuestions:
-      return lighthouse_leader().on_questions(message.from, message.payload, *replica_.machine, replica_.now);
+      return requests_.take_relayed_renewals(message.from, message.payload, replica_.context());
     case kDigestReport:
       return digests_.on_report(message.from, message.payload);
-    case kAgentReport:
-      if (!accept_agent_report(message.from, message.payload))
-        replica_.callbacks.send_app(message.from, kAgentReportAll, {});
-      return;
     case kMemberChange:
       if (auto change = MembershipCoordinator::decode(message.from, message.payload))
         start_member_change(*change);
@@ -121,48 +111,6 @@ void PeerMessages::send_renewal_answers() {
       receive({to, kRelayedRenewalAnswers, std::move(answers)});
     else
       replica_.callbacks.send_app(to, kRelayedRenewalAnswers, std::move(answers));
-  }
-}
-
-void PeerMessages::send_agent_report() {
-  if (!replica_.has_leader()) return;
-  Bytes report = requests_.agent_liveness().take_report(replica_.now);
-  if (report.empty()) return;
-  if (!replica_.is_leader()) return replica_.send_to_leader(kAgentReport, std::move(report));
-  if (!accept_agent_report(replica_.id(), report)) requests_.agent_liveness().report_all();
-}
-
-bool PeerMessages::accept_agent_report(NodeId from, const Bytes& report) {
-  return requests_.agent_liveness().on_report(from, report, replica_.machine->rally().runs(), replica_.now);
-}
-
-LighthouseLeader& PeerMessages::lighthouse_leader() {
-  LighthouseLeader& leader = requests_.lighthouse_leader();
-  leader.set_term(replica_.is_established_leader() ? replica_.soft.term : Term(), replica_.now);
-  return leader;
-}
-
-void PeerMessages::take_lighthouse_answers(const Bytes& answers) {
-  requests_.lighthouse_calls().on_answers(answers, {*replica_.machine, replica_.now, replica_.position()});
-}
-
-void PeerMessages::serve_lighthouses() {
-  LighthouseLeader& leader = lighthouse_leader();
-  const StateMachine& machine = *replica_.machine;
-  if (replica_.is_established_leader()) {
-    for (const Bytes& questions : requests_.lighthouse_calls().take_questions(machine))
-      leader.on_questions(replica_.id(), questions, machine, replica_.now);
-    if (!leader.is_idle()) leader.step(machine, replica_.now, replica_.time.wall_unix_ns());
-    requests_.confirm_quorums(replica_.now);
-  } else if (replica_.has_leader() && !replica_.is_leader()) {
-    for (Bytes& questions : requests_.lighthouse_calls().take_questions(machine))
-      replica_.send_to_leader(kLighthouseQuestions, std::move(questions));
-  }
-  for (auto& [to, answers] : leader.take_answers()) {
-    if (to == replica_.id())
-      take_lighthouse_answers(answers);
-    else
-      replica_.callbacks.send_app(to, kLighthouseAnswers, std::move(answers));
   }
 }
 

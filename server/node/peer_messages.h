@@ -39,10 +39,6 @@ class PeerMessages {
   /// These two carry the messages of the RenewalRelay.
   void send_relayed_renewals();
   void send_renewal_answers();
-  /// Tells the leader which agents are connected to this member.
-  void send_agent_report();
-  /// Passes the calls of Lighthouses to the leader. The leader forms quorums and sends its answers.
-  void serve_lighthouses();
   /// Reports this member's digest. The leader also compares the reports.
   void exchange_digests();
   /// Tells all members of this one's size file and disk.
@@ -54,11 +50,7 @@ class PeerMessages {
 
  private:
   void receive_as_leader(const PeerApp& message);
-  LighthouseLeader& lighthouse_leader();
-  void take_lighthouse_answers(const Bytes& answers);
   void start_member_change(const pb::MemberChange& change);
-  /// Returns false if an earlier report of that member is missing.
-  bool accept_agent_report(NodeId from, const Bytes& report);
 
   Replica& replica_;
   Requests& requests_;

@@ -5,9 +5,9 @@
 #include <memory>
 #include <utility>
 
+#include "server/common/system/clock.h"
 #include "server/node/node_events.h"
 #include "server/node/node_settings.h"
-#include "server/common/system/clock.h"
 
 namespace rallypoint::server {
 
@@ -32,6 +32,7 @@ struct Replica {
   [[nodiscard]] bool is_loading() const { return applied() < core.first_index() - 1; }
   [[nodiscard]] Index applied() const { return machine->applied().index; }
   [[nodiscard]] RaftPosition position() const { return {applied(), soft.term}; }
+  [[nodiscard]] RequestContext context() const { return {*machine, now, position()}; }
 
   void send_to_leader(PeerAppType type, Bytes payload) const {
     callbacks.send_app(soft.leader, type, std::move(payload));

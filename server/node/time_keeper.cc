@@ -75,13 +75,6 @@ Instant newest_stamp_in_log(const Replica& replica) {
   return newest;
 }
 
-/// True if the length of a running round counts for a job's goodput.
-bool has_accounted_round(const StateMachine& machine) {
-  const rendezvous::JobBook& jobs = machine.rally().jobs();
-  return machine.cluster_version() >= since::kRoundRecords &&
-         jobs.count(v1::JOB_RUNNING) + jobs.count(v1::JOB_DEGRADED) + jobs.count(v1::JOB_CHECKPOINTING) != 0;
-}
-
 Bytes time_mark(const Clock& time) {
   pb::Command command;
   command.mutable_time_mark()->set_machine(time.machine());
@@ -158,7 +151,8 @@ void TimeKeeper::propose_if_due(Replica& replica, WriteAdmission& admission) {
         propose(replica, encode_entry(stamp(replica), {}, raises ? common : ClusterVersion::k1));
   else if (raises)  // An entry with a command ends no lease.
     last_empty_entry_ = propose(replica, encode_entry(stamp(replica), {time_mark(replica.time)}, common));
-  else if ((deadline || has_accounted_round(machine)) && last_mark_entry_ <= replica.applied())
+  else if ((deadline || machine.service().summary().measures_outages) &&
+           last_mark_entry_ <= replica.applied())
     propose_mark_if_due(replica, deadline.value_or(Instant{INT64_MAX}));
   admission.on_proposed();
 }

@@ -3,13 +3,13 @@
 #include <algorithm>
 #include <utility>
 
-#include "server/coordination/cluster_info.h"
-#include "server/node/alarm_log.h"
+#include "raft/base/reason.h"
 #include "server/common/obs/logging.h"
-#include "server/lifecycle/passwords/stored_users.h"
 #include "server/common/protocol/errors.h"
-#include "server/state/limit_list.h"
+#include "server/coordination/cluster_info.h"
 #include "server/coordination/transport/transport.h"
+#include "server/node/alarm_log.h"
+#include "server/state/limit_list.h"
 
 namespace rallypoint::server {
 namespace {
@@ -202,6 +202,11 @@ void ViewPublisher::end_defragmentation(bool is_ok) {
   defragmenting_since_.reset();
 }
 
+void ViewPublisher::set_disk_advice(std::string text) {
+  counted_.advice_cause = text.empty() ? Reason::kNone : Reason::kDiskFull;
+  counted_.advice = std::move(text);
+}
+
 void ViewPublisher::count_requests(const std::vector<Request>& batch) {
   for (const Request& request : batch) {
     const bool controls_a_call =
@@ -362,7 +367,7 @@ void ViewPublisher::add_store(ClusterView& view) const {
   view.is_defragmenting = defragmenting_since_.has_value();
   view.auth_revision = machine.auth().policy().revision;
   view.v2 = machine.tree().stats();
-  view.has_client_data = holds_client_data(machine);
+  view.has_client_data = machine.has_client_data();
   view.v2_watchers = requests_.watchers();
 }
 

@@ -39,10 +39,7 @@ class ViewPublisher {
   /// Shows health checks that the loop is making progress.
   void set_active_at(Instant now) { active_at_us_.store(now.us, std::memory_order_relaxed); }
 
-  void set_disk_advice(std::string text) {
-    counted_.advice_cause = text.empty() ? Reason::kNone : Reason::kDiskFull;
-    counted_.advice = std::move(text);
-  }
+  void set_disk_advice(std::string text);
 
   void count_requests(const std::vector<Request>& batch);
   void count_received(const raft::Message& message);

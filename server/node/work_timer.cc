@@ -3,9 +3,8 @@
 #include <optional>
 
 #include "raft/base/cluster_id.h"
-#include "rendezvous/dispatch.h"
-#include "server/state/command.pb.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/command.pb.h"
 #include "storage/etcd_api/rpc.pb.h"
 #include "storage/mvcc/wire_fields.h"
 
@@ -39,8 +38,8 @@ Code code_of_applied(const Effects::Answer& answer) {
   if (const auto* v3 = std::get_if<mvcc::Outcome>(&answer.outcome)) return v3->status.code();
   if (const auto* v2 = std::get_if<v2::Outcome>(&answer.outcome))
     return std::holds_alternative<v2::EventPtr>(*v2) ? Code::kOk : Code::kFailedPrecondition;
-  const auto& rally = std::get<rendezvous::Answer>(answer.outcome);
-  return rally.what == rendezvous::Answer::What::kWait ? Code::kOk : rally.status.code();
+  const auto& rally = std::get<service::Answer>(answer.outcome);
+  return rally.what == service::Answer::What::kWait ? Code::kOk : rally.status.code();
 }
 
 RequestSubject subject_of_v3_write(V3WriteKind kind, std::string_view request) {
@@ -60,7 +59,7 @@ RequestSubject subject_of_v3_write(V3WriteKind kind, std::string_view request) {
   }
 }
 
-SlowRequest describe_command(std::string_view command, size_t labels) {
+SlowRequest describe_command(std::string_view command, size_t labels, const ReplicatedService& service) {
   SlowRequest described{.method = std::string(kApplyLabels[labels].op), .bytes = command.size()};
   if (labels < kFirstV2Apply) {
     const std::string_view write = field_of(command, pb::Command::kV3WriteFieldNumber).bytes;
@@ -71,14 +70,12 @@ SlowRequest describe_command(std::string_view command, size_t labels) {
     described.method += " /v2/keys";
     described.subject = RequestSubject::of_key(field_of(write, pb::V2Write::kPathFieldNumber).bytes);
   } else {
-    using rendezvous::Rights;
     const std::string_view write = field_of(command, pb::Command::kRallyWriteFieldNumber).bytes;
-    const rendezvous::Method& method = rendezvous::method_of(
-        static_cast<rendezvous::Kind>(field_of(write, pb::RallyWrite::kKindFieldNumber).number));
+    const ServiceMethod method = service.describe(
+        static_cast<service::Kind>(field_of(write, pb::RallyWrite::kKindFieldNumber).number));
     if (method.path.empty()) return described;
     described.method = method.path;
-    // With these rights, field 1 names the run (rendezvous/method.h).
-    if (method.rights == Rights::kWriteRun || method.rights == Rights::kByRequest)
+    if (method.names_subject)
       described.subject = RequestSubject::of_key(
           field_of(field_of(write, pb::RallyWrite::kRequestFieldNumber).bytes, 1).bytes);
   }
@@ -120,7 +117,7 @@ void WorkTimer::log_slow_command(size_t labels, const Effects::Answer& answer, I
     slow_log_.note_slow_write({call.sink, call.token});
   }
   slow_log_.log_apply(now, now - began_, "", [&] {
-    SlowRequest request = describe_command(command_, labels);
+    SlowRequest request = describe_command(command_, labels, batch_.machine->service());
     const auto caller = static_cast<auth::Caller>(field_of(command_, pb::Command::kCallerFieldNumber).number);
     if (const auth::Principal* principal = batch_.machine->auth().policy().find(caller))
       request.user = principal->user->name;

@@ -10,12 +10,12 @@
 #include <memory>
 #include <string_view>
 
-#include "server/coordination/calls/proposals.h"
 #include "server/common/obs/slow_log.h"
 #include "server/common/obs/work_times.h"
+#include "server/common/system/clock.h"
+#include "server/coordination/calls/proposals.h"
 #include "server/node/requests/long_reads.h"
 #include "server/state/state_machine.h"
-#include "server/common/system/clock.h"
 
 namespace rallypoint::server {
 

@@ -4,7 +4,8 @@
 // A member with little free space reports its room, and the index that it had applied then. The costs of
 // later entries (write_cost.h) are subtracted from that. A write is checked three times:
 //
-// 1. The member that gets the call refuses it if no majority has room (server/node/requests/request_checks.h).
+// 1. The member that gets the call refuses it if no majority has room
+//    (server/node/requests/request_checks.h).
 // 2. The leader sees the writes of all members, and refuses it in the log for the same reason. If it only
 //    lacks the room of writes that are under way, it is dropped, and its member proposes it again. The leader
 //    also delays the end of leases and v2 keys.

@@ -4,15 +4,11 @@
 #include <google/protobuf/wire_format_lite.h>
 
 #include "raft/base/server_bug.h"
-#include "rendezvous/dispatch.h"
-#include "rendezvous/run/run_request.h"
-#include "rendezvous/store/store_request.h"
 #include "server/state/v2_command.h"
 
 namespace rallypoint::server {
 
-/// Every request of rallypoint.v1 but those that span runs names its run or job in field 1. The other fields
-/// may be large, so they are skipped. As in protobuf's parser, the last occurrence counts.
+/// The other fields may be large, so they are skipped. As in protobuf's parser, the last occurrence counts.
 std::string run_named_by(std::string_view request) {
   using google::protobuf::internal::WireFormatLite;
   google::protobuf::io::CodedInputStream in(reinterpret_cast<const uint8_t*>(request.data()),
@@ -25,23 +21,6 @@ std::string run_named_by(std::string_view request) {
   return run;
 }
 
-namespace {
-
-bool only_reads_run(rendezvous::Kind kind, std::string_view bytes) {
-  bool only_reads = rendezvous::method_of(kind).rights == rendezvous::Rights::kReadRun;
-  rendezvous::for_each_method([&]<class Row>(Row) {
-    if constexpr (Row::kRow.rights == rendezvous::Rights::kByRequest) {
-      if (kind != Row::kRow.kind) return;
-      typename Row::Request request;
-      only_reads = request.ParseFromArray(bytes.data(), static_cast<int>(bytes.size())) &&
-                   rendezvous::only_reads(request);
-    }
-  });
-  return only_reads;
-}
-
-}  // namespace
-
 Status AccessRules::check_command(const pb::Command& command) const {
   if (policy_.allows_everything(caller_) || RALLY_SERVER_BUG(kWritesUnchecked)) return Status::ok();
   switch (command.body_case()) {
@@ -49,8 +28,8 @@ Status AccessRules::check_command(const pb::Command& command) const {
       return check_v3_write(static_cast<V3WriteKind>(command.v3_write().kind()),
                             command.v3_write().request());
     case pb::Command::kRallyWrite:
-      return check_rally_write(static_cast<rendezvous::Kind>(command.rally_write().kind()),
-                               command.rally_write().request());
+      return machine_.service().check_access(caller_, service::Kind{command.rally_write().kind()},
+                                             command.rally_write().request(), /*is_in_log=*/true);
     case pb::Command::kV2Write: {
       const auto request = from_proto(command.v2_write());
       return request ? check(*request) : policy_.refusal(caller_);
@@ -171,23 +150,9 @@ Status AccessRules::check_path(auth::Access access, const std::string& path, boo
   return policy_.check_range(caller_, access, stem + '/', stem + static_cast<char>('/' + 1));
 }
 
-Status AccessRules::check_rally(rendezvous::Kind kind, std::string_view request) const {
+Status AccessRules::check_rally(service::Kind kind, std::string_view request) const {
   if (policy_.allows_everything(caller_)) return Status::ok();
-  const rendezvous::Rights rights = rendezvous::method_of(kind).rights;
-  if (rights == rendezvous::Rights::kReadableRuns || rights == rendezvous::Rights::kUser)
-    return policy_.check_authenticated(caller_);
-  Status as_write = check_rally_write(kind, request);
-  if (as_write.is_ok() || !only_reads_run(kind, request)) return as_write;
-  return policy_.check_run(caller_, auth::Access::kRead, run_named_by(request));
-}
-
-Status AccessRules::check_rally_write(rendezvous::Kind kind, std::string_view request) const {
-  const bool outlives_run = kind == rendezvous::Kind::kReopen && machine_.auth().is_ending(caller_);
-  const bool needs_root =
-      rendezvous::method_of(kind, machine_.cluster_version()).rights == rendezvous::Rights::kRoot;
-  // In the log, nothing filters a list of jobs.
-  if (outlives_run || needs_root || kind == rendezvous::Kind::kListJobs) return policy_.check_root(caller_);
-  return policy_.check_run(caller_, auth::Access::kReadWrite, run_named_by(request));
+  return machine_.service().check_access(caller_, kind, request, /*is_in_log=*/false);
 }
 
 }  // namespace rallypoint::server

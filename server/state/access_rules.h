@@ -10,13 +10,13 @@
 #include <string>
 #include <string_view>
 
-#include "rendezvous/methods.h"
-#include "server/state/state_machine.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/state_machine.h"
 
 namespace rallypoint::server {
 
-/// The run or job that a request of rallypoint.v1 names; empty if it is malformed.
+/// What a request of the service names in field 1, for which its caller needs rights. Empty if it is
+/// malformed.
 std::string run_named_by(std::string_view request);
 
 class AccessRules {
@@ -38,8 +38,8 @@ class AccessRules {
   [[nodiscard]] Status check(const v2::ReadRequest& request) const;
   [[nodiscard]] Status check(const v2::WatchRequest& request) const;
 
-  /// For a call of rallypoint.v1. A list of jobs or stores passes, and must be filtered.
-  [[nodiscard]] Status check_rally(rendezvous::Kind kind, std::string_view request) const;
+  /// For a call of the service. A list may pass, and must then be filtered.
+  [[nodiscard]] Status check_rally(service::Kind kind, std::string_view request) const;
 
  private:
   [[nodiscard]] Status check(const etcdserverpb::PutRequest& request) const;
@@ -51,7 +51,6 @@ class AccessRules {
   template <class Message>
   [[nodiscard]] Status parse_and_check(std::string_view request) const;
   [[nodiscard]] Status check_path(auth::Access access, const std::string& path, bool reaches_below) const;
-  [[nodiscard]] Status check_rally_write(rendezvous::Kind kind, std::string_view request) const;
   [[nodiscard]] Status allow_if(bool is_allowed) const {
     return is_allowed ? Status::ok() : policy_.refusal(caller_);
   }

@@ -12,7 +12,7 @@ namespace rallypoint::server {
 
 class ApplyGuard {
  public:
-  /// The step of an entry that comes before its commands: the deadlines of rallypoint.v1. Commands count
+  /// The step of an entry that comes before its commands: the deadlines of the service. Commands count
   /// from 1.
   static constexpr uint32_t kDeadlines = 0;
 

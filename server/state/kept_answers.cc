@@ -6,9 +6,9 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/known_texts.h"
 #include "raft/base/server_bug.h"
-#include "rendezvous/job_words.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
+#include "storage/service/shortened.h"
 
 namespace rallypoint::server {
 namespace {
@@ -19,7 +19,7 @@ constexpr size_t kKeptTextBytesMax = 2000;
 
 mvcc::Outcome with_bounded_text(mvcc::Outcome outcome, ClusterVersion version) {
   if (version >= since::kBoundedTexts && outcome.status.message().size() > kKeptTextBytesMax)
-    outcome.status = Status(outcome.status.code(), rendezvous::shortened(outcome.status.message(), kKeptTextBytesMax), outcome.status.reason());
+    outcome.status = Status(outcome.status.code(), service::shortened(outcome.status.message(), kKeptTextBytesMax), outcome.status.reason());
   return outcome;
 }
 

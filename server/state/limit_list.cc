@@ -26,32 +26,14 @@ void add_quota_limits(const Quota& quota, std::vector<LimitUse>& limits) {
 }
 
 void add_cluster_limits(const StateMachine& machine, int64_t bytes_max, std::vector<LimitUse>& limits) {
-  const auto add = [&](std::string_view resource, auto used, auto limit) -> LimitUse& {
-    limits.push_back(
-        {std::nullopt, resource, static_cast<int64_t>(used), shown_limit(static_cast<int64_t>(limit))});
-    return limits.back();
-  };
+  const auto add = [&](auto... columns) -> LimitUse& { return add_cluster_limit(limits, columns...); };
   const mvcc::Keyspace& keyspace = machine.v3().keyspace();
   add("v3_bytes", keyspace.live_bytes(), bytes_max).old_bytes =
       keyspace.live_bytes() - static_cast<int64_t>(keyspace.newest_bytes());
   if (machine.cluster_version() < since::kRetentionLimits) return;
-  const RallyState& rally = machine.rally();
-  const rendezvous::JobBook& jobs = rally.jobs();
   add("leases", machine.v3().lessor().size(), machine.v3().leases_max());
   add("v2_bytes", machine.tree().bytes(), bytes_max);
-  add("job_bytes", jobs.open_bytes() + rally.runs().open_bytes(), bytes_max);
-  add("jobs", jobs.unfinished().size(), jobs.limits().jobs_max);
-  add("runs", rally.runs().size(), rendezvous::RunBook::kRunsMax);
-  add("store_bytes", rally.store().use().bytes, rally.store().bytes_max());
-  add("stores", rally.store().counted_stores(), rally.store().stores_max());
-  add("run_tokens", machine.auth().lifetimes().size(), auth::AuthStore::kRunPrincipalsMax);
-  add("ended_job_bytes", jobs.ended_bytes(), jobs.limits().ended_bytes_max).drops_oldest = true;
-  add("ended_jobs", jobs.size() - jobs.unfinished().size(), jobs.limits().ended_max).drops_oldest = true;
-  if (machine.cluster_version() >= since::kLeftoverKeys)
-    add("leftover_bytes", rally.store().use().leftover_bytes, rally.store().leftover_bytes_max())
-        .drops_oldest = true;
-  add("lighthouse_bytes", rally.lighthouses().bytes(), rendezvous::LighthouseBook::kBytesMax).drops_oldest =
-      true;
+  machine.service().list_limits(bytes_max, limits);
   add("v2_history_bytes", machine.tree().history().bytes(), kV2HistoryBytesMax).drops_oldest = true;
   const KeptAnswers& kept = machine.v3().kept_answers();
   add("kept_answers", kept.plain().answers, kept.settings().answers_max).drops_oldest = true;
@@ -75,7 +57,7 @@ void add_user_limits(const StateMachine& machine, std::vector<LimitUse>& limits)
       {std::nullopt, "run_tokens_per_user", tokens, int64_t{auth::AuthStore::kRunPrincipalsPerUserMax}});
 }
 
-rendezvous::Answer answer_with_limits(const std::vector<LimitUse>& limits) {
+service::Answer answer_with_limits(const std::vector<LimitUse>& limits) {
   v1::QuotasResponse response;
   v1::QuotasResponse::Quota* quota = nullptr;
   for (const LimitUse& limit : limits) {
@@ -90,7 +72,7 @@ rendezvous::Answer answer_with_limits(const std::vector<LimitUse>& limits) {
     use.set_old_bytes(limit.old_bytes);
     use.set_drops_oldest(limit.drops_oldest);
   }
-  return rendezvous::Answer::done(response.SerializeAsString());
+  return service::Answer::done(response.SerializeAsString());
 }
 
 }  // namespace
@@ -116,7 +98,7 @@ bool may_see_limit(const auth::Policy& policy, auth::Caller caller, const LimitU
   return readable && readable->starts_with(*limit.prefix);
 }
 
-rendezvous::Answer list_quotas(const StateMachine& machine, auth::Caller caller, int64_t bytes_max) {
+service::Answer list_quotas(const StateMachine& machine, auth::Caller caller, int64_t bytes_max) {
   std::vector<LimitUse> limits = list_limits(machine, bytes_max);
   add_user_limits(machine, limits);
   std::erase_if(
@@ -124,7 +106,7 @@ rendezvous::Answer list_quotas(const StateMachine& machine, auth::Caller caller,
   return answer_with_limits(limits);
 }
 
-rendezvous::Answer show_quota(const Quota* quota) {
+service::Answer show_quota(const Quota* quota) {
   std::vector<LimitUse> limits;
   if (quota != nullptr) add_quota_limits(*quota, limits);
   return answer_with_limits(limits);

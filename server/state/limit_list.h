@@ -6,10 +6,17 @@
 #include <vector>
 
 #include "raft/base/space_use.h"
-#include "rendezvous/part.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {
+
+/// Appends one limit of the cluster. `resource` must be a constant.
+LimitUse& add_cluster_limit(std::vector<LimitUse>& limits, std::string_view resource, auto used, auto limit) {
+  LimitUse& added = limits.emplace_back(
+      LimitUse{std::nullopt, resource, static_cast<int64_t>(used), static_cast<int64_t>(limit)});
+  if (added.limit == Quota::kNoLimit) added.limit.reset();
+  return added;
+}
 
 /// `bytes_max` is this member's --quota-backend-bytes. The resources of one quota follow each other.
 std::vector<LimitUse> list_limits(const StateMachine& machine, int64_t bytes_max);
@@ -18,8 +25,8 @@ std::vector<LimitUse> list_limits(const StateMachine& machine, int64_t bytes_max
 bool may_see_limit(const auth::Policy& policy, auth::Caller caller, const LimitUse& limit);
 
 /// Answers Quotas.List.
-rendezvous::Answer list_quotas(const StateMachine& machine, auth::Caller caller, int64_t bytes_max);
+service::Answer list_quotas(const StateMachine& machine, auth::Caller caller, int64_t bytes_max);
 /// The answer of Quotas.Set. `quota` is null if it was removed.
-rendezvous::Answer show_quota(const Quota* quota);
+service::Answer show_quota(const Quota* quota);
 
 }  // namespace rallypoint::server

@@ -5,8 +5,7 @@
 
 #include "raft/base/yield.h"
 #include "server/state/quotas.h"
-#include "server/training/state/rally_state.h"
-#include "storage/auth/policy.h"
+#include "server/state/replicated_service.h"
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/keyspace.h"
 #include "storage/v2/v2_node.h"
@@ -69,27 +68,12 @@ void count_v2_nodes(Quota& quota, const v2::Tree& tree) {
   });
 }
 
-void count_runs(Quota& quota, const RallyState& rally) {
-  const size_t shared = std::min(quota.prefix.size(), auth::kJobsPrefix.size());
-  if (quota.prefix.substr(0, shared) != auth::kJobsPrefix.substr(0, shared)) return;
-  const std::string_view start = quota.prefix.substr(shared);
-  const auto count = [&](const auto& by_name) {
-    for (auto it = by_name.lower_bound(start); it != by_name.end() && it->first.starts_with(start); ++it) {
-      yield_point();
-      quota.use += it->second.use();
-    }
-  };
-  count(rally.runs().runs());
-  count(rally.jobs().all());
-  count(rally.store().all());
-}
-
 }  // namespace
 
 void count_existing_data(Quota& quota, const QuotaSources& sources) {
   count_v3_keys(quota, sources.keyspace);
   count_v2_nodes(quota, sources.tree);
-  count_runs(quota, sources.rally);
+  quota.use += sources.service.use_under(quota.prefix);
 }
 
 }  // namespace rallypoint::server

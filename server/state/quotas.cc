@@ -5,12 +5,11 @@
 
 #include "raft/base/yield.h"
 #include "rendezvous/quota.pb.h"
-#include "rendezvous/row_hash.h"
 #include "server/state/rows.h"
-#include "storage/auth/policy.h"
 #include "storage/mvcc/key_index.h"
 #include "storage/mvcc/keyspace.h"
 #include "storage/mvcc/row.h"
+#include "storage/service/row_hash.h"
 
 namespace rallypoint::server {
 namespace {
@@ -163,7 +162,7 @@ void Quotas::link_nested() {
 uint64_t Quotas::digest() const {
   uint64_t sum = 0;
   for (const auto& [prefix, quota] : quotas_)
-    sum += rendezvous::row_hash(prefix, encode_quota_limits(quota.limit) + encode_quota_limits(quota.use));
+    sum += service::row_hash(prefix, encode_quota_limits(quota.limit) + encode_quota_limits(quota.use));
   return sum;
 }
 
@@ -181,42 +180,6 @@ Quota* Quotas::of_key(std::string_view key) const {
 Quota* Quotas::of_path(std::string_view path) const {
   if (quotas_.empty()) return nullptr;
   return of_key(path == "/" ? std::string(path) : std::string(path.substr(0, kPrefixBytesMax)) + '/');
-}
-
-Quota* Quotas::of_run(std::string_view run) const {
-  return quotas_.empty() ? nullptr : of_key(std::string(auth::kJobsPrefix).append(run));
-}
-
-std::string_view Quotas::team_of_run(std::string_view run) const {
-  std::string_view team;
-  for (const Quota* quota = of_run(run); quota != nullptr; quota = quota->outer)
-    if (quota->prefix.size() > auth::kJobsPrefix.size())
-      team = quota->prefix.substr(auth::kJobsPrefix.size());
-  return team;
-}
-
-RunFilter Quotas::choose_ended_jobs(int64_t SpaceUse::*amount, int64_t total) const {
-  std::map<std::string_view, SpaceUse> held;
-  int64_t most = total;  // After the first loop, it is what no quota covers.
-  for (const auto& [prefix, quota] : quotas_) {
-    if (quota.use.ended_bytes == 0) continue;
-    held[prefix] += quota.use;
-    if (quota.outer != nullptr)
-      held[quota.outer->prefix] += SpaceUse() - quota.use;
-    else
-      most -= quota.use.*amount;
-  }
-  const Quota* chosen = nullptr;
-  for (const auto& [prefix, use] : held) {
-    if (use.ended_jobs < 2 || use.*amount <= most) continue;
-    most = use.*amount;
-    chosen = of_key(prefix);
-  }
-  if (chosen == nullptr) return nullptr;
-  const std::string_view start =
-      chosen->prefix.substr(std::min(chosen->prefix.size(), auth::kJobsPrefix.size()));
-  return
-      [this, chosen, start](std::string_view run) { return run.starts_with(start) && of_run(run) == chosen; };
 }
 
 void Quotas::count_events(const std::vector<mvcc::Event>& events, const mvcc::Keyspace& keyspace) {
@@ -243,10 +206,6 @@ void Quotas::count_compaction(int64_t revision) {
 
 void Quotas::count_path(std::string_view path, const SpaceUse& change) {
   for (Quota* quota = of_path(path); quota != nullptr; quota = quota->outer) quota->use += change;
-}
-
-void Quotas::count_run(std::string_view run, const SpaceUse& change) {
-  for (Quota* quota = of_run(run); quota != nullptr; quota = quota->outer) quota->use += change;
 }
 
 }  // namespace rallypoint::server

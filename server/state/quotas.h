@@ -1,7 +1,7 @@
 // Quotas: the limits that root has set for key prefixes, and what the data under each prefix uses.
 //
 // A quota covers what a permission for the same prefix covers: a v3 key, a v2 path as if it ended with a
-// slash, and the run, job and worker stores NAME as the key /rallypoint/jobs/NAME. Quotas may be nested, and
+// slash, and the service's data by the keys that stand for it. Quotas may be nested, and
 // data counts against each one that covers it.
 //
 // Only the limits are rows. The use is counted when a quota is set or loaded, and follows each change from
@@ -38,7 +38,7 @@ class SetQuotaRequest;
 
 namespace rallypoint::server {
 
-class RallyState;
+class ReplicatedService;
 
 /// The bytes of old versions, by the revision whose compaction frees them.
 class OldBytes {
@@ -85,7 +85,7 @@ inline constexpr std::array<QuotaResource, 4> kQuotaResources{{{"bytes", &SpaceU
 struct QuotaSources {
   const mvcc::Keyspace& keyspace;
   const v2::Tree& tree;
-  const RallyState& rally;
+  const ReplicatedService& service;
 };
 
 class Quotas {
@@ -121,18 +121,11 @@ class Quotas {
   void count_events(const std::vector<mvcc::Event>& events, const mvcc::Keyspace& keyspace);
   void count_compaction(int64_t revision);
   void count_path(std::string_view path, const SpaceUse& change);
-  void count_run(std::string_view run, const SpaceUse& change);
 
   // These return the innermost quota that covers the name, or null. Quota::outer leads to the others.
   [[nodiscard]] Quota* of_key(std::string_view key) const;
   [[nodiscard]] Quota* of_path(std::string_view path) const;
-  [[nodiscard]] Quota* of_run(std::string_view run) const;
   [[nodiscard]] const ByPrefix& all() const { return quotas_; }
-  /// The start of the names under the run's outermost quota, apart from those for all jobs. Empty = none.
-  [[nodiscard]] std::string_view team_of_run(std::string_view run) const;
-  /// An EndedJobChooser. It selects the quota that holds the most, unless more is under no quota. Here a job
-  /// belongs only to its innermost quota, and the last one of a quota is spared.
-  [[nodiscard]] RunFilter choose_ended_jobs(int64_t SpaceUse::*amount, int64_t total) const;
 
  private:
   Quota& add(const std::string& prefix, const QuotaSources& sources);

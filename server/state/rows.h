@@ -1,7 +1,6 @@
 // Keys of the state machine's own rows in the engine. Each table has a prefix; v2 rows begin with '2' (v2_tree.h),
-// the keyspace's with 'k', leases' with 'l', the worker store's with 'a' and 'w' (rendezvous/store/worker_store.h),
-// Lighthouses' with 't' (rendezvous/lighthouse/lighthouse_book.h),
-// jobs' with 'j' (rendezvous/job/job_book.h), those of users and roles with 'u' (storage/auth/auth_store.h).
+// the keyspace's with 'k', leases' with 'l', and those of users and roles with 'u' (storage/auth/auth_store.h).
+// The service has 'a', 'j', 'r', 't' and 'w'.
 #pragma once
 
 #include <cstdint>

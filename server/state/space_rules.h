@@ -12,7 +12,6 @@
 #include <span>
 #include <string_view>
 
-#include "rendezvous/methods.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {
@@ -34,18 +33,15 @@ class SpaceRules {
   [[nodiscard]] Status check_grant() const;
   /// Passes if the write fails for another reason.
   [[nodiscard]] Status check(const v2::WriteRequest& request) const;
-  [[nodiscard]] Status check_rally(rendezvous::Kind kind, std::string_view request) const;
 
- private:
+ protected:
   /// The caller, unless it is root or authentication is off. Only such a user is kept out of a reserve.
   [[nodiscard]] const auth::User* restricted_user() const;
-  [[nodiscard]] Status check_store_reserves(const SpaceUse& growth) const;
-  [[nodiscard]] Status check_job_reserve() const;
 
   const StateMachine& machine_;
   const bool is_in_force_;
   const auth::Caller caller_;
-  const int64_t bytes_max_;  ///< of the v3 keys, of the v2 tree, and of the open jobs
+  const int64_t bytes_max_;  ///< of the v3 keys, of the v2 tree, and of the service
 };
 
 }  // namespace rallypoint::server

@@ -5,8 +5,7 @@
 
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
-#include "rendezvous/counted_bytes.h"
-#include "rendezvous/dispatch.h"
+#include "raft/base/reason.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "server/state/space_rules.h"
@@ -20,31 +19,6 @@ namespace {
 constexpr int64_t kCheckedAtStartBytesMax = 8 << 20;
 /// It is a replicated rule, and holds all 1,000 events if values are small.
 constexpr int64_t kShortV2HistoryBytes = 4 << 20;
-/// About the most that one unit of StoreSize::work() writes to the disk.
-constexpr uint64_t kStoreWorkBytesMax = 2048;
-/// Keeps requests of our API apart from v3's under one idempotency key.
-constexpr uint64_t kRallyHash = 0x52414C4C59;
-
-/// Of a response with texts for people: the size of the rest, about. 0 = it has none.
-size_t counted_bytes(rendezvous::Kind kind, const std::string& response, ClusterVersion version) {
-  constexpr size_t kWithoutData = 1000;
-  switch (rendezvous::method_of(kind, version).kept) {
-    case rendezvous::Kept::kOwnSize:
-      return 0;
-    case rendezvous::Kept::kJob: {
-      v1::JobResponse job;
-      return kWithoutData + (job.ParseFromString(response) ? job.job().data().size() : 0);
-    }
-    case rendezvous::Kept::kRun: {
-      v1::RunResponse run;
-      if (version < since::kRetentionLimits || !run.ParseFromString(response)) return kWithoutData;
-      return kWithoutData + rendezvous::counted_bytes(run.run()) - rendezvous::kMainRowBytes;
-    }
-    case rendezvous::Kept::kFlat:
-      break;
-  }
-  return kWithoutData;
-}
 
 std::optional<Instant> earlier(std::optional<Instant> a, std::optional<Instant> b) { return a && b ? std::min(a, b) : a ? a : b; }
 }
@@ -59,7 +33,7 @@ Result<std::unique_ptr<StateMachine>> StateMachine::open(std::shared_ptr<storage
 }
 
 Status StateMachine::load(const raft::Membership& bootstrap) {
-  connect_meters();
+  tree_.set_meter([this](std::string_view path, const SpaceUse& change) { quotas_.count_path(path, change); });
   auto row = engine_->get(rows::kMeta);
   if (!row.is_ok()) return row.status();
   pb::StateMeta meta;
@@ -82,7 +56,8 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
     RALLY_RETURN_IF_ERROR(engine_->verify_files([](uint64_t) { return true; }));
     engine_->forget_damage();
   }
-  rally_.set_version(version_);
+  time_.cluster_time.us = meta.cluster_time_us();
+  service_ = settings_.make_service({*this, auth_, quotas_, v3_->kept_answers()});
   if (!row->has_value()) {
     applied_ = {Term(), Index(), bootstrap};
     return Status::ok();
@@ -90,15 +65,13 @@ Status StateMachine::load(const raft::Membership& bootstrap) {
   auto membership = raft::decode_membership(Bytes::copy_of(meta.membership()));
   if (!membership.is_ok()) return Status::data_loss("the state's membership is malformed: " + membership.status().message());
   applied_ = {Term(meta.term()), Index(meta.index()), std::move(*membership)};
-  time_.cluster_time.us = meta.cluster_time_us();
   founding_ = meta.founding();
   if (meta.downgrade_to() != 0) downgrade_ = Downgrade{static_cast<ClusterVersion>(meta.downgrade_to()), Index(meta.downgrade_at())};
   RALLY_RETURN_IF_ERROR(tree_.load(*engine_));
   RALLY_RETURN_IF_ERROR(sessions_.load(*engine_));
-  rally_.set_time(time_.cluster_time);
-  RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
+  RALLY_RETURN_IF_ERROR(service_->load(*engine_));
   RALLY_RETURN_IF_ERROR(auth_.load(*engine_));
-  RALLY_RETURN_IF_ERROR(quotas_.load(*engine_, {v3_->keyspace(), tree_, rally_}));
+  RALLY_RETURN_IF_ERROR(quotas_.load(*engine_, {v3_->keyspace(), tree_, *service_}));
   Status damage;
   RALLY_RETURN_IF_ERROR(engine_->scan(rows::kMember, rows::end_of(rows::kMember), [&](auto key, auto value) {
     pb::MemberAttributes member;
@@ -140,9 +113,7 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
   time_.cluster_time = std::max(time_.cluster_time, decoded->time.cluster_time);
   if (decoded->version > version_) {
     downgrade_.reset();  // a member that ran an older release meanwhile has forgotten it
-    const bool tokens_begin_to_end = version_ < since::kEndingRunTokens && decoded->version >= since::kEndingRunTokens;
     RALLY_RETURN_IF_ERROR(change_version(decoded->version));
-    if (tokens_begin_to_end) end_principals_of_ended_jobs();
   }
   time_.wall_unix_ns = decoded->time.wall_unix_ns;
   const v2::Clock now{time_.cluster_time, time_.wall_unix_ns};
@@ -156,9 +127,8 @@ Status StateMachine::apply_commands(const raft::Entry& entry, Effects& effects) 
     return false;
   };
   uint32_t step = ApplyGuard::kDeadlines;
-  if (begin(step, {})) rally_.advance(moment(entry), effects.touched);
-  else rally_.drop_due(moment(entry), effects.touched);
-  update_run_principals();
+  const bool has_crashed = !begin(step, {});
+  service_->advance(moment(entry), has_crashed, effects);
   for (std::string_view command : decoded->commands) {
     const bool is_left_out = !begin(++step, command);
     RALLY_RETURN_IF_ERROR(apply_command(command, entry, now, is_left_out, effects));
@@ -201,10 +171,7 @@ Status StateMachine::apply_command(std::string_view bytes, const raft::Entry& en
   }
   if (auth_.policy().enabled && !authorize(command, effects)) return Status::ok();
   if (command.body_case() == pb::Command::kRallyWrite) {
-    rendezvous::Answer answer = apply_rally(command.rally_write(), author_of(command), entry, SpaceRules(*this, command), effects);
-    update_run_principals();
-    for (rendezvous::AgentId& agent : rally_.take_entered()) effects.agents_entered.push_back(std::move(agent));
-    effects.answers.push_back({node, command.incarnation(), command.sequence(), std::move(answer)});
+    effects.answers.push_back({node, command.incarnation(), command.sequence(), service_->apply(command, moment(entry), effects)});
     return Status::ok();
   }
   if (command.body_case() != pb::Command::kV2Write) return apply_v3(command, entry, effects);
@@ -228,7 +195,8 @@ Status StateMachine::apply_v3(const pb::Command& command, const raft::Entry& ent
       return Status::ok();
     }
     if (version_ >= since::kAuthentication && (kind == V3WriteKind::kAuth || kind == V3WriteKind::kRunToken)) {
-      effects.answers.push_back({node, command.incarnation(), command.sequence(), kind == V3WriteKind::kAuth ? apply_auth(command, entry) : apply_run_token(command)});
+      effects.answers.push_back({node, command.incarnation(), command.sequence(),
+                                 kind == V3WriteKind::kAuth ? apply_auth(command, entry) : service_->apply(command, moment(entry), effects)});
       return Status::ok();
     }
     const bool wanted = local_ == std::pair(node, command.incarnation());
@@ -283,33 +251,7 @@ mvcc::Outcome StateMachine::apply_downgrade(const pb::V3Write& write, const raft
   return {{}, response.SerializeAsString()};
 }
 
-/// With an idempotency key it is executed once: later ones get the first one's answer. Of one that had to wait is noted that
-/// it was executed, and whoever sends it again waits for the same.
-rendezvous::Answer StateMachine::apply_rally(const pb::RallyWrite& write, Author author, const raft::Entry& entry, const SpaceRules& space, Effects& effects) {
-  using rendezvous::Answer;
-  const WriteKey key = WriteKey::of(write, author);
-  const auto kind = static_cast<rendezvous::Kind>(write.kind());
-  // A join is known by its agent's incarnation, and its answer may be large.
-  const bool is_known = version_ >= since::kJoinsByIncarnation && kind == rendezvous::Kind::kJoin;
-  if (key.text.empty() || is_known) return execute_rally(write, entry, space, effects);
-  const mvcc::Outcome waits{Status(Code::kOutcomeUnknown, "it waits"), {}};
-  const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind() + kRallyHash;
-  KeptAnswers& kept = v3_->kept_answers();
-  if (const mvcc::Outcome* outcome = kept.find(key, hash, time_.cluster_time)) {
-    if (outcome->status != waits.status) return outcome->status.is_ok() ? Answer::done(outcome->response) : Answer::failed(outcome->status);
-    Answer answer = rally_.ask(kind, write.request());
-    if (answer.what != Answer::What::kLog) return answer;
-    // There is something for it by now. Its first execution took nothing, or it would not have waited.
-    answer = execute_rally(write, entry, space, effects);
-    if (answer.what != Answer::What::kWait) kept.replace(key.text, {answer.status, answer.response}, key.owner);
-    return answer;
-  }
-  Answer answer = execute_rally(write, entry, space, effects);
-  kept.keep(key, hash, answer.what == Answer::What::kWait ? waits : mvcc::Outcome{answer.status, answer.response}, time_.cluster_time, counted_bytes(kind, answer.response, version_));
-  return answer;
-}
-
-rendezvous::Moment StateMachine::moment(const raft::Entry& entry) const {
+service::Moment StateMachine::moment(const raft::Entry& entry) const {
   return {time_.cluster_time, time_.wall_unix_ns / 1000, entry.term.value(), version_};
 }
 
@@ -324,10 +266,9 @@ Status StateMachine::change_version(ClusterVersion version) {
   }
   if (version < since::kQuotas) quotas_.clear();
   v3_->set_version(version, time_.cluster_time);
-  rally_.set_version(version);
-  RALLY_RETURN_IF_ERROR(rally_.load(*engine_));
+  RALLY_RETURN_IF_ERROR(service_->load(*engine_));
   if (could_suspend || version < since::kSuspendedQuotas) return Status::ok();
-  return quotas_.resume(*engine_, {v3_->keyspace(), tree_, rally_});
+  return quotas_.resume(*engine_, {v3_->keyspace(), tree_, *service_});
 }
 
 ClusterVersion StateMachine::version_of(NodeId node) const {
@@ -350,7 +291,7 @@ ClusterVersion StateMachine::common_version(Term term) const {
 }
 
 std::optional<Instant> StateMachine::next_end() { return earlier(tree_.next_deadline(), v3_->lessor().next_end()); }
-std::optional<Instant> StateMachine::next_deadline() { return earlier(next_end(), earlier(rally_.next_deadline(), auth_.next_deadline())); }
+std::optional<Instant> StateMachine::next_deadline() { return earlier(next_end(), earlier(service_->next_deadline(), auth_.next_deadline())); }
 
 Status StateMachine::write_batch() {
   if (!dirty_) return Status::ok();
@@ -381,7 +322,7 @@ Status StateMachine::write_batch() {
   }
   batch.put(std::string(rows::kMeta), meta.SerializeAsString());
   v3_->collect_changes(batch);
-  rally_.collect_changes(batch);
+  service_->collect_changes(batch);
   auth_.collect_changes(batch);
   quotas_.collect_changes(batch);
   dirty_ = false;
@@ -393,11 +334,14 @@ Status StateMachine::write_batch() {
 Result<bool> StateMachine::compact_slice(size_t rows_max, uint64_t bytes_max) {
   auto more = v3_->keyspace().compact_slice(rows_max, bytes_max);
   if (!more.is_ok()) return more;
-  const uint64_t store_work = std::min<uint64_t>(rows_max, 1 + bytes_max / kStoreWorkBytesMax);
-  if (!rally_.remove_ended_store_keys(static_cast<int64_t>(store_work)) && !*more) return false;
+  if (!service_->remove_ended(rows_max, bytes_max) && !*more) return false;
   dirty_ = true;
   RALLY_RETURN_IF_ERROR(write_batch());
   return true;
+}
+
+bool StateMachine::has_client_data() const {
+  return v3_->keyspace().revision() > 1 || v3_->lessor().size() != 0 || tree_.index() > v2::Tree::kFirstIndex || service_->summary().has_data;
 }
 
 Result<Index> StateMachine::persisted_index() const {
@@ -413,7 +357,7 @@ uint64_t StateMachine::digest() const { return tree_.digest() * 1000003 + runnin
 
 uint64_t StateMachine::running_digest() const {
   uint64_t sum = (tree_.index() * 31 + sessions_.digest()) * 31 + v3_->digest();
-  sum = sum * 31 + rally_.digest() + quotas_.digest();
+  sum = sum * 31 + service_->digest() + quotas_.digest();
   if (version_ >= since::kAuthentication) sum += auth_.digest();
   for (const auto& [node, attributes] : attributes_) sum = sum * 1000003 + node.value() + crc32c(0, attributes.name);
   return sum;

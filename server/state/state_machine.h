@@ -8,6 +8,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -17,10 +18,11 @@
 #include "raft/base/cluster_id.h"
 #include "raft/membership.h"
 #include "raft/types.h"
+#include "server/common/layer.h"
 #include "server/state/apply_guard.h"
 #include "server/state/entry.h"
 #include "server/state/quotas.h"
-#include "server/training/state/rally_state.h"
+#include "server/state/replicated_service.h"
 #include "server/state/sessions.h"
 #include "server/state/v3_state.h"
 #include "storage/auth/auth_store.h"
@@ -38,44 +40,14 @@ struct MemberAttributes {
   Term registered_in;
 };
 
-/// What applying did that somebody outside of the state may wait for.
-struct Effects {
-  struct Answer {
-    NodeId node;
-    uint64_t incarnation = 0;
-    uint64_t sequence = 0;
-    /// A v2 write that lacks a permission has an mvcc::Outcome.
-    std::variant<v2::Outcome, mvcc::Outcome, rendezvous::Answer> outcome;
-  };
-  std::vector<Answer> answers;          ///< of commands applied (not of duplicates), in order
-  std::vector<v2::EventPtr> events;     ///< for watchers, in order
-  std::vector<mvcc::Event> v3_events;   ///< likewise, of the keyspace
-  std::vector<rendezvous::AgentId> agents_entered;  ///< of rendezvous
-  rendezvous::Touched touched;          ///< keys for which calls of rallypoint.v1 may wait
-  /// A place in the log where members compare their states: the digest behind that entry, and what most members had at
-  /// an earlier one (0 = not known).
-  struct DigestMark {
-    Index index;
-    uint64_t digest = 0;
-    uint64_t about_index = 0;
-    uint64_t about_digest = 0;
-    uint32_t about_versions = 0;  ///< pb::DigestReport.versions
-  };
-  std::vector<DigestMark> digest_marks;
-  int64_t compacted = 0;                ///< the keyspace was compacted up to here, after those events; 0 = it was not
-  bool has_left_out = false;            ///< the guard had a step left out
-  bool leases_changed = false;          ///< granted, revoked, checkpointed
-  bool members_changed = false;         ///< membership or a member's attributes
-  std::vector<NodeId> outdated;         ///< registered, but their build does not know the cluster version: they will stop
-};
-
 struct StateSettings {
   ClusterId cluster_id = {};  ///< in every answer's header
   V3State::Settings v3;
   /// The newest version that this member knows, as far as the others and its log are concerned. Tests make members of older
   /// releases with it.
   ClusterVersion newest = kNewestClusterVersion;
-  rendezvous::JobBook::Limits jobs = {};  ///< rules of the replicated state; tests make them small
+  /// Tests replace it to give the service small limits.
+  std::function<std::unique_ptr<ReplicatedService>(const StateHost&)> make_service = layer().make_state;
 };
 
 class StateMachine {
@@ -99,20 +71,23 @@ class StateMachine {
   /// Puts everything applied since the last call into the engine, atomically.
   Status write_batch();
 
-  /// A slice of the keyspace's physical compaction, and one of the removal of ended keys of worker stores. Both are
+  /// A slice of the keyspace's physical compaction, and one of the removal of the service's ended rows. Both are
   /// written at once. False = there was nothing to do.
   Result<bool> compact_slice(size_t rows_max, uint64_t bytes_max = UINT64_MAX);
   /// In its place while the disk has no room: frees the memory of ended keys whose rows are gone.
-  void free_ended_store_keys(int64_t work_max) { rally_.free_ended_store_keys(work_max); }
+  void free_ended(size_t rows_max) { service_->remove_ended(rows_max, std::nullopt); }
 
   // Reads. All of them show the state as applied, written or not.
   [[nodiscard]] v2::Tree& tree() { return tree_; }
   [[nodiscard]] const v2::Tree& tree() const { return tree_; }
   [[nodiscard]] V3State& v3() { return *v3_; }
   [[nodiscard]] const V3State& v3() const { return *v3_; }
-  [[nodiscard]] const RallyState& rally() const { return rally_; }
+  [[nodiscard]] const ReplicatedService& service() const { return *service_; }
+  /// True if a client has written something since the founding.
+  [[nodiscard]] bool has_client_data() const;
   [[nodiscard]] const Quotas& quotas() const { return quotas_; }
   [[nodiscard]] const auth::AuthStore& auth() const { return auth_; }
+  [[nodiscard]] Author author_of(const pb::Command& command) const;
   /// When the next lease (from cluster version 2 on) or v2 key ends, in cluster time. It takes an entry of that time: any, or from
   /// version 2 on one that holds no commands, so that the leader can give clients time after an outage (server/coordination/cluster_clock.h).
   [[nodiscard]] std::optional<Instant> next_end();
@@ -160,25 +135,17 @@ class StateMachine {
   /// Between two entries.
   Status change_version(ClusterVersion version);
   mvcc::Outcome apply_downgrade(const pb::V3Write& write, const raft::Entry& entry);
-  rendezvous::Answer apply_rally(const pb::RallyWrite& write, Author author, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
-  [[nodiscard]] rendezvous::Moment moment(const raft::Entry& entry) const;
+  [[nodiscard]] service::Moment moment(const raft::Entry& entry) const;
 
   // state_machine_quotas.cc
-  void connect_meters();
   void take_v3_events(Effects& effects);
   [[nodiscard]] Effects::Answer refusal_of(const pb::Command& command) const;
   v2::Outcome execute_v2(const v2::WriteRequest& request, const v2::Clock& now, const SpaceRules& space);
-  rendezvous::Answer execute_rally(const pb::RallyWrite& write, const raft::Entry& entry, const SpaceRules& space, Effects& effects);
 
   // state_machine_auth.cc
   /// Adds a refusal to the answers and returns false if the command's caller lacks a permission.
   bool authorize(const pb::Command& command, Effects& effects) const;
-  [[nodiscard]] Author author_of(const pb::Command& command) const;
   mvcc::Outcome apply_auth(const pb::Command& command, const raft::Entry& entry);
-  mvcc::Outcome apply_run_token(const pb::Command& command);
-  void update_run_principals();
-  /// When the cluster version becomes 5.
-  void end_principals_of_ended_jobs();
 
   std::shared_ptr<storage::Engine> engine_;
   Settings settings_;
@@ -187,9 +154,9 @@ class StateMachine {
   ApplyGuard* guard_ = nullptr;
   v2::Tree tree_;
   Sessions sessions_;
-  RallyState rally_{settings_.jobs};
   auth::AuthStore auth_;
   Quotas quotas_;
+  std::unique_ptr<ReplicatedService> service_;  ///< after the parts that it refers to
   std::map<NodeId, MemberAttributes> attributes_;
   std::vector<NodeId> changed_attributes_;
   raft::SnapshotMeta applied_;

@@ -21,7 +21,7 @@ namespace rallypoint::server {
 
 /// What one write may add to one subject.
 struct UnappliedBytes {
-  enum class Kind : uint8_t { kKeyspace, kV2Tree, kAuth, kRun, kStore, kAppends, kSession };
+  enum class Kind : uint8_t { kKeyspace, kV2Tree, kAuth, kService, kSession };
   using Subject = std::pair<Kind, std::string>;
 
   Subject subject;

@@ -1,5 +1,6 @@
 #include "server/state/v3_state.h"
 
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "server/common/protocol/v3_kinds.h"
 #include "server/state/rows.h"

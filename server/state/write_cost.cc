@@ -107,11 +107,8 @@ WriteCost WriteCosts::of_command(std::string_view bytes, const PaidRows& paid) c
   }
   if (command.has_rally_write()) {
     const pb::RallyWrite& write = command.rally_write();
-    const auto kind = static_cast<rendezvous::Kind>(write.kind());
-    WriteCost cost = of_rally_write(kind, write.request(), WriteKey::of(write, author), paid);
-    // A member's own writes report lost agents. Its store calls come from the clients of a TCPStore port.
-    cost.is_never_refused = caller == auth::Caller::kMember && kind != rendezvous::Kind::kStoreCall;
-    return cost;
+    return of_service({service::Kind{write.kind()}, write.request(), WriteKey::of(write, author), paid,
+                       caller == auth::Caller::kMember});
   }
   WriteCost cost;
   for (const int64_t id : command.lease_expiry().ids()) cost += of_lease(id);

@@ -3,8 +3,8 @@
 // A short request can cost much, so an estimate is an upper bound with four parts:
 //
 // 1. The request is in the log, and its values are in rows.
-// 2. Each row that it adds or deletes repeats its names, such as those of the run and the queue.
-// 3. It may write old rows again: a value that it keeps or appends to, or the nodes of its run.
+// 2. Each row that it adds or deletes repeats its names.
+// 3. It may write old rows again: for example a value that it keeps.
 // 4. With an idempotency key its answer is a row too, with the values that it reads.
 //
 // The estimates read this member's state and its unapplied writes, so they are no replicated rules.
@@ -17,9 +17,9 @@
 #include <string_view>
 #include <vector>
 
-#include "server/state/unapplied_writes.h"
-#include "server/state/state_machine.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/state_machine.h"
+#include "server/state/unapplied_writes.h"
 
 namespace rallypoint::server {
 
@@ -29,10 +29,10 @@ struct WriteCost {
   uint64_t bytes = 0;
   uint64_t deleted_keys = 0;
   bool adds_rows = false;  ///< False if it only deletes.
-  /// The part of `bytes` that few such writes take, such as the one join that starts a round. The disk must
+  /// The part of `bytes` that few such writes take. The disk must
   /// have room for it, but it does not make the write a large one.
   uint64_t rare_bytes = 0;
-  /// True for a leader's own report, such as that of a lost agent. It only reduces the room of other writes.
+  /// True for a leader's own report. It only reduces the room of other writes.
   bool is_never_refused = false;
   /// Names the old rows that are part of `bytes` and that an entry writes only once. Empty if there are none.
   std::string rewritten_rows = {};
@@ -46,6 +46,14 @@ struct WriteCost {
 /// WriteCost::rewritten_rows of the earlier commands of an entry.
 using PaidRows = std::set<std::string>;
 
+struct ServiceWrite {
+  service::Kind kind;
+  std::string_view request;
+  WriteKey key;
+  const PaidRows& paid;
+  bool is_of_member = false;  ///< The member proposes it in its own name.
+};
+
 class WriteCosts {
  public:
   /// What the engine writes for a row besides its key and value, with the marks that delete it later.
@@ -56,22 +64,23 @@ class WriteCosts {
   /// Counting ends soon after `bytes_max`. The state and `unapplied` must not change while this object
   /// exists. Null means that all writes are applied.
   WriteCosts(const StateMachine& machine, uint64_t bytes_max, const UnappliedWrites* unapplied = nullptr)
-      : machine_(machine), bytes_max_(bytes_max), unapplied_(unapplied) {}
+      : machine_(machine), unapplied_(unapplied), bytes_max_(bytes_max) {}
 
   /// Of an encoded pb::Command.
   [[nodiscard]] WriteCost of_command(std::string_view bytes, const PaidRows& paid = {}) const;
   [[nodiscard]] WriteCost of_v3(V3WriteKind kind, std::string_view request,
                                 std::string_view idempotency_key = {}) const;
   [[nodiscard]] WriteCost of_v2(const v2::WriteRequest& request) const;
-  [[nodiscard]] WriteCost of_rally(rendezvous::Kind kind, std::string_view request,
-                                   std::string_view idempotency_key = {}, const PaidRows& paid = {}) const;
+  [[nodiscard]] WriteCost of_service(const ServiceWrite& write) const {
+    return machine_.service().cost_of(write, *this);
+  }
 
   /// Of an entry without commands, which ends the leases and v2 keys that are overdue at its time.
   [[nodiscard]] WriteCost of_expiry(Instant cluster_time) const;
   [[nodiscard]] WriteCost of_v2_expiry(Instant cluster_time) const;
   [[nodiscard]] WriteCost of_lease(int64_t id) const;
 
- private:
+ protected:
   using Subject = UnappliedBytes::Kind;
 
   template <class Message>
@@ -84,6 +93,10 @@ class WriteCosts {
   /// `answer_bytes` is the size of the answer without its header.
   void add_kept_answer(const WriteKey& key, uint64_t answer_bytes, WriteCost& cost) const;
 
+  const StateMachine& machine_;
+  const UnappliedWrites* const unapplied_;
+
+ private:
   [[nodiscard]] WriteCost of_v3_write(V3WriteKind kind, std::string_view request, const WriteKey& key) const;
   [[nodiscard]] WriteCost of_put(const etcdserverpb::PutRequest& put) const;
   /// These two add the keys that they look at to `visits`.
@@ -95,25 +108,7 @@ class WriteCosts {
   [[nodiscard]] WriteCost of_auth(std::string_view request) const;
   [[nodiscard]] WriteCost of_v2_delete(std::string_view path, bool is_recursive) const;
 
-  // write_cost_rally.cc
-  [[nodiscard]] WriteCost of_rally_write(rendezvous::Kind kind, std::string_view request, const WriteKey& key,
-                                         const PaidRows& paid) const;
-  [[nodiscard]] WriteCost of_run_call(rendezvous::Kind kind, std::string_view request, const WriteKey& key,
-                                      const PaidRows& paid) const;
-  [[nodiscard]] WriteCost of_drain(std::string_view request, const WriteKey& key) const;
-  [[nodiscard]] WriteCost of_store_call(std::string_view request, const WriteKey& key,
-                                        const PaidRows& paid) const;
-  [[nodiscard]] uint64_t later_value_bytes(const v1::StoreRequest& call, std::string_view key) const;
-  [[nodiscard]] uint64_t store_answer_bytes(const v1::StoreRequest& call) const;
-  /// What a write to this run or job may write again: every one, one that changes the state of the run, and
-  /// one that ends the keys of its store.
-  [[nodiscard]] uint64_t main_row_bytes(std::string_view run) const;
-  [[nodiscard]] uint64_t transition_bytes(std::string_view run) const;
-  [[nodiscard]] uint64_t store_end_bytes(std::string_view run) const;
-
-  const StateMachine& machine_;
   const uint64_t bytes_max_;
-  const UnappliedWrites* const unapplied_;
 };
 
 }  // namespace rallypoint::server

@@ -1,5 +1,7 @@
 #include "storage/auth/policy.h"
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::auth {
 namespace {
 

@@ -1,5 +1,6 @@
 #include "storage/auth/policy_editor.h"
 
+#include "raft/base/reason.h"
 #include "raft/base/yield.h"
 #include "storage/auth/auth_command.pb.h"
 

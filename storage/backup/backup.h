@@ -65,8 +65,8 @@ Result<BackupInfo> verify_backup(FileSystem& file_system, const std::string& pat
                                  const std::function<bool()>& is_cancelled = nullptr);
 
 /// Does what verify_backup() does, and decodes the state. Only that makes a backup verified. It needs the
-/// state machine, so server/lifecycle/recovery/restore_check.h has the function, and lower layers get it as an
-/// argument.
+/// state machine, so server/lifecycle/recovery/restore_check.h has the function, and lower layers get it as
+/// an argument.
 using BackupCheck = Result<BackupInfo> (*)(FileSystem& file_system, const std::string& path,
                                            const std::function<bool()>& is_cancelled);
 

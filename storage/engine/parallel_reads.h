@@ -1,6 +1,6 @@
 // ParallelReads lets pure code have many reads of the engine in flight. A thread that has helpers installs
-// them (server/common/threads/read_workers.h). On any other thread, and so in the simulation, the reads run in
-// order.
+// them (server/common/threads/read_workers.h). On any other thread, and so in the simulation, the reads run
+// in order.
 #pragma once
 
 #include <cstddef>

@@ -2,6 +2,7 @@
 
 #include <filesystem>
 
+#include "raft/base/reason.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::storage {
@@ -16,6 +17,10 @@ std::string megabytes_up(uint64_t bytes) {
 }
 
 }  // namespace
+
+bool is_lack_of_room(const Status& status) {
+  return status.reason() == Reason::kDiskFull;
+}
 
 Status lack_of_room(std::string message) {
   return {Code::kResourceExhausted, std::move(message), Reason::kDiskFull};

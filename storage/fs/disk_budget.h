@@ -36,9 +36,7 @@ constexpr uint64_t bytes_above(uint64_t bytes, uint64_t level) {
 }
 
 /// True if a disk, a user's quota or the budget had no room. Such an error passes when space is freed.
-inline bool is_lack_of_room(const Status& status) {
-  return status.reason() == Reason::kDiskFull;
-}
+bool is_lack_of_room(const Status& status);
 Status lack_of_room(std::string message);
 
 struct DiskBudget {

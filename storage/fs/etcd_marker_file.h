@@ -1,6 +1,6 @@
 // Recognizes the marker that a member puts in the place of etcd's database, member/snap/db. Backup jobs for
-// etcd copy that file, so everything that reads a backup must know it. server/lifecycle/migration/etcd_marker.h writes
-// it. The functions block.
+// etcd copy that file, so everything that reads a backup must know it.
+// server/lifecycle/migration/etcd_marker.h writes it. The functions block.
 #pragma once
 
 #include <string>

@@ -8,6 +8,7 @@
 #include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/base/crc32c.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "storage/lease/deadline_heap.h"
 #include "storage/lease/lease_row.h"

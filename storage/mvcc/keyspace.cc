@@ -5,6 +5,7 @@
 #include "raft/base/byte_order.h"
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
+#include "raft/base/reason.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 #include "storage/mvcc/row_lookahead.h"

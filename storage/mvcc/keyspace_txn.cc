@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "raft/base/prefetch.h"
+#include "raft/base/reason.h"
 #include "raft/base/yield.h"
 #include "storage/mvcc/keyspace_state.h"
 #include "storage/mvcc/write_trace.h"

@@ -7,6 +7,7 @@
 #include <set>
 
 #include "client/sessions/rendezvous_session.h"
+#include "rendezvous/methods.h"
 #include "server/clients/rpc/limits.h"
 #include "tests/support/node_loop_support.h"
 

@@ -6,12 +6,12 @@
 
 #include "raft/base/crc32c.h"
 #include "server/clients/auth/crypto.h"
+#include "server/common/system/checked_file.h"
 #include "server/coordination/cluster_info.pb.h"
 #include "server/lifecycle/directory/crash_notes.h"
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/migration/etcd_import.h"
 #include "server/state/state_machine.h"
-#include "server/common/system/checked_file.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup.pb.h"
 #include "storage/backup/backup_input.h"

@@ -7,10 +7,10 @@
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/config_file.h"
 #include "server/common/config/options.h"
-#include "server/lifecycle/passwords/password_files.h"
 #include "server/common/system/cores.h"
 #include "server/common/system/memory.h"
 #include "server/common/system/mounts.h"
+#include "server/lifecycle/passwords/password_files.h"
 #include "tests/fuzz/parsers.h"
 #include "tests/fuzz/targets.h"
 

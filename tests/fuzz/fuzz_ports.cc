@@ -6,8 +6,8 @@
 
 #include "client/lighthouse/grpc_listener.h"
 #include "server/clients/client_port/http_server.h"
-#include "server/common/obs/logging.h"
 #include "server/clients/rpc/http_counters.h"
+#include "server/common/obs/logging.h"
 #include "server/common/threads/loop_executor.h"
 #include "tests/fuzz/parsers.h"
 #include "tests/fuzz/targets.h"

@@ -10,6 +10,7 @@
 #include "server/clients/api/v3/services.h"
 #include "server/node/requests/requests.h"
 #include "server/state/command.pb.h"
+#include "server/training/calls/training_calls.h"
 #include "tests/fuzz/targets.h"
 #include "tests/support/memory_engine.h"
 #include "tests/fuzz/choose.h"
@@ -84,7 +85,7 @@ class Node final : public Backend, public ReplySink {
     requests_.set_incarnation(1);
     machine_->set_local(kSelf, 1);
     machine_->v3().lessor().promote(now_, Duration::seconds(1));
-    requests_.agent_liveness().promote(machine_->rally().runs(), now_);
+    requests_.service().set_role({kSelf, true, true}, {*machine_, now_, at()});
   }
 
   void run(Choose& choose) {
@@ -105,7 +106,7 @@ class Node final : public Backend, public ReplySink {
       if (choose.seldom()) {
         now_ = now_ + Duration::millis(200 * static_cast<int64_t>(choose.byte()));
         requests_.lease_coordinator().tick(*machine_, now_, Term(1));
-        requests_.agent_liveness().tick(machine_->rally().runs(), requests_.proposals(), now_, machine_->cluster_time(), Term(1));
+        requests_.service().step(CallService::Step::kLeaderTick, {*machine_, now_, at()});
         requests_.tick(*machine_, now_, at());
         must(machine_->compact_slice(3).status());
         work();
@@ -185,7 +186,7 @@ class Node final : public Backend, public ReplySink {
         report.set_full(!choose.often());
         for (auto* agents : {report.mutable_held(), report.mutable_released(), report.mutable_broken()})
           for (size_t i = choose.below(3); i > 0; --i) *agents->Add() = choose.often() ? rendezvous::AgentId{"n", "n", static_cast<uint64_t>(choose.number())}.key() : choose.text();
-        (void)requests_.agent_liveness().on_report(NodeId(2), bytes_of(report), machine_->rally().runs(), now_);
+        requests_.service().receive(NodeId(2), kAgentReport, bytes_of(report), {*machine_, now_, at()});
     }
     (void)leases.take_answers(at().applied);
   }

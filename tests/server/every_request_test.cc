@@ -11,6 +11,7 @@
 
 #include "raft/base/random.h"
 #include "rendezvous/dispatch.h"
+#include "server/training/state/training_state.h"
 #include "tests/support/scenes.h"
 
 namespace rallypoint::server {
@@ -90,7 +91,7 @@ class EveryRequest : public testing::TestWithParam<ClusterVersion> {
   }
 
   void note_states() {
-    const RallyState& rally = member_.machine().rally();
+    const RallyState& rally = rally_of(member_.machine());
     if (const rendezvous::Job* job = rally.jobs().find("job")) {
       states_.insert(v1::JobState_Name(job->row().state()));
       if (job->suspicion() != nullptr) states_.insert("suspicion");

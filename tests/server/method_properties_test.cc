@@ -13,6 +13,7 @@
 #include "server/clients/api/cluster/services.h"
 #include "server/state/access_rules.h"
 #include "server/training/state/run_demand.h"
+#include "server/training/state/training_state.h"
 #include "tests/server/state/quota_support.h"
 #include "tests/support/request_variations.h"
 
@@ -96,7 +97,7 @@ void describe_rules(const std::string& name, Kind kind, const std::string& reque
       out << " call by " << cluster.least_user([&](auto rules) { return rules.check_rally(kind, request); })
           << ", entry by " << cluster.least_user([&](auto rules) { return rules.check_command(command); })
           << ',';
-    if (const RunDemand demand = demand_of(kind, request, cluster.machine->rally()); number >= 5)
+    if (const RunDemand demand = demand_of(kind, request, rally_of(*cluster.machine)); number >= 5)
       out << " needs " << demand.growth.bytes << (demand.adds_history ? " and history," : ",");
     out << ' ' << code_name(cluster.write(command).code()) << ", keeps "
         << cluster.machine->v3().kept_answers().plain().bytes << ", digest " << std::hex

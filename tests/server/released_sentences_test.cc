@@ -13,6 +13,7 @@
 #include <gmock/gmock.h>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "server/lifecycle/directory/quarantine.h"
 #include "server/lifecycle/founding/hold.h"
 #include "server/lifecycle/founding/self_check.h"

@@ -4,6 +4,7 @@
 #include <type_traits>
 #include <utility>
 
+#include "raft/base/reason.h"
 #include "raft/core_state.h"
 #include "tests/sim/clients.h"
 #include "tests/sim/node.h"

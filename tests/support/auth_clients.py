@@ -38,7 +38,11 @@ def methods() -> dict[str, Any]:
 def gateway_paths() -> dict[str, str]:
     """The first gateway path of each RPC, from the service tables."""
     paths = {}
-    for table, root in (("server/clients/api/v3/services.cc", "/v3"), ("rendezvous/methods.h", "/rallypoint/v1")):
+    for table, root in (
+        ("server/clients/api/v3/services.cc", "/v3"),
+        ("rendezvous/methods.h", "/rallypoint/v1"),
+        ("rendezvous/cluster_methods.h", "/rallypoint/v1"),
+    ):
         source = (REPOSITORY / table).read_text()
         paths.update({name: root + path for name, path in re.findall(r'\.(\w+/\w+)"[^"]*"(/[a-z/-]+)"', source)})
     return paths

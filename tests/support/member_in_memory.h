@@ -14,6 +14,7 @@
 #include "server/clients/api/v3/services.h"
 #include "server/clients/auth/authenticator.h"
 #include "server/common/obs/logging.h"
+#include "server/training/state/training_state.h"
 #include "tests/support/node_loop_support.h"
 #include "tests/support/request_variations.h"
 
@@ -108,21 +109,21 @@ class MemberInMemory final : public Backend {
       RALLY_RETURN_IF_ERROR(later.apply({later.applied().term, later.applied().index + 1,
                                          raft::EntryKind::kCommand, encode_entry({now, now.us}, {})},
                                         effects));
-      later.rally().runs().check_invariants();
+      rally_of(later).runs().check_invariants();
     }
     RALLY_RETURN_IF_ERROR(later.write_batch());
     return load_and_compare(later, static_cast<storage::MemoryEngine&>(*later.engine()).rows()).status();
   }
 
   [[nodiscard]] variations::Facts facts() const {
-    const rendezvous::Run* run = machine().rally().runs().find("job");
+    const rendezvous::Run* run = rally_of(machine()).runs().find("job");
     if (run == nullptr) return {};
     v1::InquiryRequest request;
     request.set_job("job");
     request.set_attempt(run->row().attempt());
     v1::InquiryResponse inquiry;
     inquiry.ParseFromString(
-        machine().rally().ask(rendezvous::Kind::kInquiry, request.SerializeAsString()).response);
+        rally_of(machine()).ask(rendezvous::Kind::kInquiry, request.SerializeAsString()).response);
     return {run->row().last_round(), run->row().attempt(), inquiry.inquiry()};
   }
   [[nodiscard]] const RpcTable& table() const { return table_; }
@@ -205,11 +206,11 @@ class MemberInMemory final : public Backend {
 
   static Result<std::unique_ptr<StateMachine>> load_and_compare(const StateMachine& saved,
                                                                 const storage::MemoryEngine::Rows& rows) {
-    saved.rally().runs().check_invariants();
+    rally_of(saved).runs().check_invariants();
     auto loaded = StateMachine::open(std::make_shared<storage::MemoryEngine>(0, rows), {});
     if (!loaded.is_ok()) return loaded;
     const auto summary = [](const StateMachine& machine) {
-      const RallyState& rally = machine.rally();
+      const RallyState& rally = rally_of(machine);
       return std::tuple(machine.applied().index, machine.digest(), rally.next_deadline(), rally.store().use(),
                         rally.store().counted_stores(), rally.runs().open_bytes(), rally.jobs().open_bytes(),
                         rally.jobs().ended_bytes(), machine.v3().keyspace().revision());

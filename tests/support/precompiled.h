@@ -1,5 +1,5 @@
-// The libraries' headers that most sources read. The preset asan compiles them once (rally_instrument in
-// CMakeLists.txt). No source includes this file.
+// The libraries' headers that most sources read. The presets dev and asan compile them once (rally_instrument
+// in CMakeLists.txt). No source includes this file.
 #pragma once
 
 #include <google/protobuf/descriptor.h>

@@ -11,6 +11,7 @@
 #include <utility>
 #include <vector>
 
+#include "rendezvous/methods.h"
 #include "rendezvous/store.pb.h"
 #include "server/clients/client_port/http_server.h"
 #include "server/clients/rpc/net_loop.h"

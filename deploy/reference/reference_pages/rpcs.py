@@ -50,9 +50,10 @@ class Row:
 def read_rows() -> dict[str, Row]:
     """By names such as "Jobs.Show", in the order of the table."""
     versions = read("raft/base/cluster_version.h")
+    tables = read("rendezvous/methods.h") + read("rendezvous/cluster_methods.h")
     rows = {}
     pattern = r'"(/rallypoint\.v1\.(\w+)/(\w+))",\s*"(.*?)",[^)]*?Rights::(\w+)([^)]*)\)'
-    for grpc_path, service, method, json_path, rights, rest in re.findall(pattern, read("rendezvous/methods.h")):
+    for grpc_path, service, method, json_path, rights, rest in re.findall(pattern, tables):
         if rule := re.search(r"since::(\w+)", rest):
             rest = find(rf" {rule[1]} = (.*?);", versions, f"the rule {rule[0]}")[1]
         version = max(map(int, re.findall(r"ClusterVersion::k(\d+)", rest)), default=1)
@@ -160,7 +161,7 @@ def make_page(binary: str) -> str:
     protos, rows = Protos(), read_rows()
     declared = {method.name for service in protos.services.values() for method in service.methods}
     if differing := (declared ^ rows.keys()) | (declared ^ EXAMPLES.keys()):
-        raise SourceError(f"{sorted(differing)} must be in a proto, in methods.h and in reference_pages/examples.py")
+        raise SourceError(f"{sorted(differing)} must be in a proto, in a table of methods and in examples.py")
     types = TypeTexts(protos)
     index, blocks = [], []
     for name in dict.fromkeys(name.partition(".")[0] for name in rows):

@@ -1,10 +1,10 @@
 // Gate: the one place that every RPC and every HTTP request passes before its handler sees it.
 //
-// It identifies the caller (server/clients/auth/admission.h), enforces the Permission of the method or route, and
-// writes the audit log. The node then checks the caller's rights on keys and runs, in log order; it also ends
-// open streams whose rights are gone. While the member is not current, the gate refuses the calls of clients
-// that can use another member (server/clients/api/v3/failover.h). A request that is admitted at once and not audited
-// runs without a wrapper.
+// It identifies the caller (server/clients/auth/admission.h), enforces the Permission of the method or route,
+// and writes the audit log. The node then checks the caller's rights on keys and runs, in log order; it also
+// ends open streams whose rights are gone. While the member is not current, the gate refuses the calls of
+// clients that can use another member (server/clients/api/v3/failover.h). A request that is admitted at once
+// and not audited runs without a wrapper.
 //
 // The server owns the gate. It must be destroyed before the net loops, because its worker delivers to them.
 #pragma once

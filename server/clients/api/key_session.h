@@ -6,8 +6,8 @@
 #include <charconv>
 #include <string_view>
 
-#include "server/common/protocol/api.h"
 #include "server/clients/rpc/rpc.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

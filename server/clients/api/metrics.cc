@@ -8,6 +8,7 @@
 #include <chrono>
 #include <fstream>
 
+#include "raft/base/reason.h"
 #include "server/clients/api/health_pages.h"
 #include "server/clients/api/text.h"
 #include "server/common/config/options.h"

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 #include "server/clients/api/text.h"
 #include "server/clients/api/v2_auth_forms.h"
 #include "server/clients/api/v3/gateway.h"

@@ -1,5 +1,5 @@
-// /v2/auth: the users and roles of the v3 API in the forms of etcd's v2 API (server/clients/api/v2_auth_forms.h).
-// Stateless; any net loop.
+// /v2/auth: the users and roles of the v3 API in the forms of etcd's v2 API
+// (server/clients/api/v2_auth_forms.h). Stateless; any net loop.
 #pragma once
 
 #include <cstdint>

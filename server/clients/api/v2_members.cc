@@ -5,6 +5,7 @@
 #include <set>
 
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 #include "server/clients/api/text.h"
 #include "server/clients/api/v2_auth.h"
 #include "server/common/protocol/v2_json.h"

@@ -1,4 +1,5 @@
-// GatherPolicy decides when one thread serves all net loops in rounds (server/clients/client_port/loop_group.h).
+// GatherPolicy decides when one thread serves all net loops in rounds
+// (server/clients/client_port/loop_group.h).
 //
 // A round costs one wake-up, and so does a call on a loop with its own thread. So rounds pay while they
 // answer at least one call each. A few callers would lose more in the pauses than the member saves, and a

@@ -7,6 +7,7 @@
 #include <cstdlib>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/reason.h"
 #include "server/clients/rpc/grpc_timeout.h"
 #include "server/clients/rpc/http2_request.h"
 

@@ -1,6 +1,7 @@
 // The sending half of GrpcCore: response frames, and what happens when a client reads slowly.
 #include <algorithm>
 
+#include "raft/base/reason.h"
 #include "server/clients/rpc/grpc_core.h"
 
 namespace rallypoint::server {

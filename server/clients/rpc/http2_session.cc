@@ -7,6 +7,7 @@
 #include <array>
 #include <cerrno>
 
+#include "raft/base/reason.h"
 #include "server/clients/rpc/grpc_timeout.h"
 #include "server/clients/rpc/net_loop.h"
 

@@ -1,5 +1,6 @@
 // Requester: the sender of one RPC or HTTP request, and what such a request may demand of it.
-// The transports implement it, and the gate (server/clients/api/gate.h) fills it in. The net loop's thread only.
+// The transports implement it, and the gate (server/clients/api/gate.h) fills it in. The net loop's thread
+// only.
 #pragma once
 
 #include <cstdint>
@@ -8,8 +9,8 @@
 #include <string_view>
 #include <utility>
 
-#include "server/common/protocol/api.h"
 #include "server/clients/rpc/client_peer.h"
+#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -1,7 +1,8 @@
 // An embedded member is the child of a torchrun agent, and lives for one launch (client/python/EMBEDDED.md).
 // With --embedded, a member differs from others in these ways:
 //
-//   - It ignores signals. It ends with its parent, and then removes its folder (server/common/system/parent.h).
+//   - It ignores signals. It ends with its parent, and then removes its folder
+//     (server/common/system/parent.h).
 //   - It takes no answer from an ordinary member, and that takes none from it. So neither joins the other.
 //   - It recovers a lost quorum by itself when all members answer, because it has no operator.
 //   - Its clients' writes wait for cluster version 7, so that the first round has all features.

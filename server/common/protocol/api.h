@@ -27,12 +27,12 @@
 #include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
-#include "rendezvous/method.h"
 #include "server/common/obs/histogram.h"
 #include "server/common/protocol/freshness.h"
 #include "server/common/protocol/memory_account.h"
 #include "server/common/protocol/v3_kinds.h"
 #include "storage/auth/caller.h"
+#include "storage/service/answer.h"
 #include "storage/v2/v2_stats.h"
 #include "storage/v2/v2_types.h"
 
@@ -136,11 +136,11 @@ struct V3WatchFlow {
   bool sends_away = false;
 };
 
-/// A call of our own API, rallypoint.v1; `message` is the request's wire form, validated. Answered with the encoded response.
-/// It may be held until there is something to answer (rendezvous/part.h): with no `timeout`, as long as its client stays.
+/// A call of rallypoint.v1 for the CallService; `message` is the request's wire form, validated. Answered with the encoded response.
+/// It may be held until there is something to answer: with no `timeout`, as long as its client stays.
 struct RallyCall {
   Call call;
-  rendezvous::Kind kind = {};
+  service::Kind kind = {};
   Bytes message;
   bool logged = false;  ///< it changes something: through the log at once; else it is a linearizable question
   Duration timeout;
@@ -151,7 +151,7 @@ struct RallyCall {
   bool movable = false;
   KeySession session = {};
   bool has_waited_for_memory = false;  ///< so the node does not refuse it for its size
-  uint64_t port = 0;  ///< If it came through a TCPStore port: a number of that port.
+  uint64_t port = 0;  ///< If it came through a port of the service: a number of that port.
   bool has_returned = false;  ///< Its caller has just tried the other members in vain.
 };
 
@@ -308,9 +308,9 @@ struct ClusterView {
   /// Empty = healthy. Otherwise why this member can't serve, e.g. "data directory is damaged".
   std::string unhealthy_reason;
   /// The reasons of `unhealthy_reason` and `advice`, if they have one.
-  Reason unhealthy_cause = Reason::kNone, advice_cause = Reason::kNone;
+  Reason unhealthy_cause = Reason{}, advice_cause = Reason{};
   /// One of the WAITING and HELD states. For a member of a cluster it is kNone, or kDiskFull while it has no room to start.
-  Reason lifecycle_state = Reason::kNone;
+  Reason lifecycle_state = Reason{};
   /// Empty, or how this member's state differs from that of members of another release.
   std::string difference;
   /// Empty, or what is wrong with the other members, and the next command. It is up to a few seconds old.
@@ -323,7 +323,7 @@ struct ClusterView {
   [[nodiscard]] bool has_leader() const { return leader_id != 0; }
   [[nodiscard]] bool is_leader() const { return leader_id != 0 && leader_id == member_id; }
   /// True if the disk has had no room to open the state. An empty list would make clients forget their endpoints.
-  [[nodiscard]] bool lacks_member_list() const { return members.empty() && unhealthy_cause == Reason::kDiskFull; }
+  [[nodiscard]] bool lacks_member_list() const;
   [[nodiscard]] bool is_connected_to(uint64_t id) const {
     for (const PeerView& peer : peers)
       if (peer.id == id) return peer.is_connected;
@@ -346,12 +346,12 @@ class Backend {
     uint64_t submitted = 0, taken = 0;
   };
   [[nodiscard]] virtual Batches batches() const { return {}; }
-  /// Answers an encoded v1.SeriesRequest at once, with the jobs that the caller may read.
+  /// Answers an encoded v1.SeriesRequest at once, with the series that the caller may read.
   [[nodiscard]] virtual Result<Bytes> read_series(auth::Caller /*caller*/, std::string_view /*request*/) const {
     return Status(Code::kUnimplemented, "rallypoint: this server keeps no time series");
   }
-  /// Appends the lines of /metrics about the jobs that the caller may read.
-  virtual void append_job_metrics(std::string& /*out*/, auth::Caller /*caller*/) const {}
+  /// Appends the lines of /metrics about limits and about the service, as far as the caller may read them.
+  virtual void append_service_metrics(std::string& /*out*/, auth::Caller /*caller*/) const {}
   /// Cheap enough for one call per status request, not per key request.
   [[nodiscard]] virtual ClusterView cluster_view() const = 0;
   /// It is in every answer of the keys API. It is 0 while the member has no identity, and constant afterwards.

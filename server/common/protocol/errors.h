@@ -6,6 +6,7 @@
 #include <string>
 #include <string_view>
 
+#include "raft/base/reason.h"
 #include "raft/base/status.h"
 
 namespace rallypoint::server::v3 {

@@ -1,5 +1,6 @@
 // FloodMark: tells a net loop that the node would refuse the next writes of a connection
-// (server/coordination/calls/write_queue.h). The net loop refuses them for much less CPU, which is left for other writes.
+// (server/coordination/calls/write_queue.h). The net loop refuses them for much less CPU, which is left for
+// other writes.
 //
 // Any thread may use it.
 #pragma once

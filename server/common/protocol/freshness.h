@@ -1,5 +1,5 @@
-// Whether a member is current, and if not, why. server/node/requests/freshness_tracker.h has the rule. The node
-// loop publishes the result, and the net loops, the probes and the metrics read it.
+// Whether a member is current, and if not, why. server/node/requests/freshness_tracker.h has the rule. The
+// node loop publishes the result, and the net loops, the probes and the metrics read it.
 #pragma once
 
 #include <array>
@@ -57,8 +57,6 @@ constexpr Duration stay_of_returned_call(Freshness freshness) {
 }
 
 /// Ends a call that its client should send to another member. A write may have been executed.
-inline Status not_current_error(Freshness freshness) {
-  return {Code::kUnavailable, "rallypoint: " + describe(freshness), Reason::kNotCurrent};
-}
+Status not_current_error(Freshness freshness);
 
 }  // namespace rallypoint::server

@@ -1,8 +1,8 @@
 // LoopExecutor: the Asio context of an event loop, with a cheaper way for the loop to post work to itself.
 //
 // Asio polls the sockets between a handler and the work that it posts, which costs a system call for each
-// step of a request. So a thread that drives the context by hand (server/lifecycle/member/shared_loop.h) can attach
-// itself. What it posts is then queued here until it calls run_posted(). All other threads post to the
+// step of a request. So a thread that drives the context by hand (server/lifecycle/member/shared_loop.h) can
+// attach itself. What it posts is then queued here until it calls run_posted(). All other threads post to the
 // context.
 #pragma once
 

@@ -87,8 +87,8 @@ class Snapshotter {
     /// Gives the view that a dump reads. A dump fails if the view's scan does.
     std::function<std::unique_ptr<storage::EngineView>(const storage::Engine&)> open_view =
         &storage::Engine::snapshot;
-    /// As in server/lifecycle/member/state_files.h, for followers that can receive `files_format`. If it is null, all get
-    /// dumps.
+    /// As in server/lifecycle/member/state_files.h, for followers that can receive `files_format`. If it is
+    /// null, all get dumps.
     std::function<Result<raft::SnapshotMeta>(const std::string& folder, bool verifies,
                                              const std::function<bool()>& is_cancelled)>
         read_files = nullptr;

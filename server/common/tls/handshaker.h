@@ -1,8 +1,9 @@
 // Handshaker runs TLS handshakes on threads of its own. A handshake takes as much CPU as a hundred requests,
 // so thousands of clients that reconnect at once would otherwise delay heartbeats.
 //
-// An event loop hands a socket over and gets a stream or an error back. server/common/tls/handshake_loop.h has the
-// bounds. One thread calls run(). The threads start with the first call, so a member without TLS has none.
+// An event loop hands a socket over and gets a stream or an error back. server/common/tls/handshake_loop.h
+// has the bounds. One thread calls run(). The threads start with the first call, so a member without TLS has
+// none.
 #pragma once
 
 #include <cstdint>

@@ -1,10 +1,11 @@
-// A write from the moment a member takes it until it is applied there (server/coordination/calls/proposals.h).
+// A write from the moment a member takes it until it is applied there
+// (server/coordination/calls/proposals.h).
 #pragma once
 
 #include <cstdint>
 
-#include "server/coordination/calls/proposal_window.h"
 #include "server/common/protocol/api.h"
+#include "server/coordination/calls/proposal_window.h"
 
 namespace rallypoint::server {
 

@@ -17,9 +17,9 @@
 #include <string>
 #include <vector>
 
+#include "server/common/protocol/api.h"
 #include "server/coordination/calls/waiting_calls.h"
 #include "server/coordination/calls/write_queue.h"
-#include "server/common/protocol/api.h"
 
 namespace rallypoint::server {
 

@@ -18,8 +18,8 @@
 #include <optional>
 #include <vector>
 
-#include "server/lifecycle/backups/backup_directory.h"
 #include "server/common/system/clock.h"
+#include "server/lifecycle/backups/backup_directory.h"
 
 namespace rallypoint::server {
 

@@ -15,9 +15,9 @@
 #include <optional>
 #include <thread>
 
-#include "server/lifecycle/backups/backup_schedule.h"
 #include "server/common/config/options.h"
 #include "server/common/protocol/api.h"
+#include "server/lifecycle/backups/backup_schedule.h"
 
 namespace rallypoint::server {
 

@@ -1,10 +1,11 @@
 // CrashGuard prepares the way out when applying a step of the log crashes the process. Every start applies
 // the step again, and so do the other members, so without a way out the cluster would be down for good.
 //
-// A crash notes its step in the signal's handler (server/lifecycle/directory/crash_notes.h). The member never leaves a
-// step out by itself, because the cause may lie in its machine, and another member may have acknowledged the
-// write. An operator does that, with `rallypoint leave-out`, which needs the note. Nothing is noted if the
-// process lacked memory, disk space or file descriptors, or if another process sent the signal.
+// A crash notes its step in the signal's handler (server/lifecycle/directory/crash_notes.h). The member never
+// leaves a step out by itself, because the cause may lie in its machine, and another member may have
+// acknowledged the write. An operator does that, with `rallypoint leave-out`, which needs the note. Nothing
+// is noted if the process lacked memory, disk space or file descriptors, or if another process sent the
+// signal.
 //
 // Clients send a request again when the connection breaks. So a request of rallypoint.v1 that was left out is
 // refused before it gets into the log again.

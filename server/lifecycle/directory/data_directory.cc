@@ -4,9 +4,9 @@
 #include <vector>
 
 #include "raft/base/damaged_data.h"
+#include "server/common/system/checked_file.h"
 #include "server/lifecycle/directory/crash_notes.h"
 #include "server/lifecycle/directory/identity.h"
-#include "server/common/system/checked_file.h"
 #include "storage/engine/rocks_version.h"
 #include "storage/snapshot/state_directory.h"
 #include "storage/wal/wal.h"

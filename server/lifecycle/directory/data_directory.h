@@ -1,6 +1,7 @@
 // DataDirectory: what may stand in a data directory in which a member begins. Whoever begins removes what an
 // earlier try left that was cut short, and nobody looks at the rest any more. So these checks refuse a
-// directory whose data a user would miss. server/lifecycle/migration/etcd_folder.h has those for data of etcd.
+// directory whose data a user would miss. server/lifecycle/migration/etcd_folder.h has those for data of
+// etcd.
 #pragma once
 
 #include <string>

@@ -12,9 +12,9 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/damaged_data.h"
 #include "raft/base/file_modes.h"
-#include "server/lifecycle/directory/crash_notes.h"
 #include "server/common/system/checked_file.h"
 #include "server/common/system/private_files.h"
+#include "server/lifecycle/directory/crash_notes.h"
 #include "storage/fs/etcd_marker_file.h"
 
 namespace rallypoint::server {

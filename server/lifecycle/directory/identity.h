@@ -1,5 +1,5 @@
-// The small files that say whose a data directory is, and its lock. server/lifecycle/directory/bootstrap.h lists all
-// files.
+// The small files that say whose a data directory is, and its lock. server/lifecycle/directory/bootstrap.h
+// lists all files.
 #pragma once
 
 #include <memory>

@@ -6,10 +6,10 @@
 #include <string_view>
 #include <vector>
 
-#include "server/lifecycle/directory/crash_notes.h"
-#include "server/lifecycle/directory/identity.h"
 #include "server/common/obs/logging.h"
 #include "server/common/system/checked_file.h"
+#include "server/lifecycle/directory/crash_notes.h"
+#include "server/lifecycle/directory/identity.h"
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {

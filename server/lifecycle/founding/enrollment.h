@@ -3,8 +3,8 @@
 //
 // Joining. A cluster that has a leader lists this process's peer URL. It was added, or has lost its data.
 // Without a leader a new directory could not take part anyway, and the list may be old. A directory with
-// data joins only a cluster that may replace that (server/lifecycle/founding/hold.h), or that began with the same
-// backup.
+// data joins only a cluster that may replace that (server/lifecycle/founding/hold.h), or that began with the
+// same backup.
 //
 // Founding. No peer knows a cluster, and all founders wait with the same plan. Then the first of them by name
 // draws the cluster's id, and the others take it from that one. Only one decides, so that no two ids are
@@ -14,10 +14,12 @@
 //
 // Restoring. If a process has --restore-from or restored data, no empty cluster is founded. The first founder
 // by name waits for the wanted size, and chooses the one process that restores its file
-// (server/lifecycle/founding/backup_choice.h). Then that founds as above, also if it is not among the founders.
+// (server/lifecycle/founding/backup_choice.h). Then that founds as above, also if it is not among the
+// founders.
 //
 // Importing. If a process has data of etcd, no empty cluster is founded either. When all founders wait and
-// agree, the one with the newest data imports it (server/lifecycle/founding/etcd_choice.h), and then founds as above.
+// agree, the one with the newest data imports it (server/lifecycle/founding/etcd_choice.h), and then founds
+// as above.
 // --initial-cluster-state does not count, because etcd's users change it after the first start.
 //
 // The members of a cluster that has grown have different lists in --initial-cluster. So the list in the data,
@@ -37,6 +39,7 @@
 #include <vector>
 
 #include "raft/base/option_defaults.h"
+#include "raft/base/reason.h"
 #include "server/common/config/options.h"
 #include "server/lifecycle/founding/hold.h"
 #include "server/lifecycle/founding/survey.h"

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "raft/base/url_text.h"
 #include "server/common/config/cluster_options.h"

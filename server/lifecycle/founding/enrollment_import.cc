@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/reason.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/founding/enrollment.h"
 #include "server/lifecycle/founding/etcd_choice.h"

@@ -1,6 +1,6 @@
 // A hold is the state of a member that has a reason to doubt its data. It keeps the data in place, does not
-// vote, and waits as a process without an identity does (server/lifecycle/startup/lifecycle.h). The files STOPPED and
-// DIVERGED record it (server/lifecycle/directory/quarantine.h).
+// vote, and waits as a process without an identity does (server/lifecycle/startup/lifecycle.h). The files
+// STOPPED and DIVERGED record it (server/lifecycle/directory/quarantine.h).
 //
 //   cause        may be replaced by                            votes again
 //   OLDER_COPY   its cluster, or a successor with all of it    after `recover`, in the new cluster

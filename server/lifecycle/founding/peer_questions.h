@@ -3,8 +3,8 @@
 
 #include <functional>
 
-#include "server/lifecycle/founding/survey.h"
 #include "server/common/tls/member_tls.h"
+#include "server/lifecycle/founding/survey.h"
 
 namespace rallypoint::server {
 

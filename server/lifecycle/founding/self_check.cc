@@ -3,9 +3,10 @@
 #include <algorithm>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
-#include "server/coordination/cluster_info.h"
 #include "server/common/protocol/api.h"
+#include "server/coordination/cluster_info.h"
 
 namespace rallypoint::server {
 namespace {

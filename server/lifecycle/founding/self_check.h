@@ -35,7 +35,7 @@ struct Finding {
   const pb::ClusterAnswer* successor = nullptr;  ///< for kSuperseded and kClaimed; it lies in the survey
   std::vector<uint64_t> kept_beside = {};    ///< successors that this member must not yield to from now on
   std::vector<std::string> moved_urls = {};  ///< where peers answer that have moved
-  Reason reason = Reason::kNone;             ///< of the advice
+  Reason reason = Reason{};                  ///< of the advice
   std::vector<std::string> reports = {};     ///< see Advice
 };
 

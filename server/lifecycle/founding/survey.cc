@@ -4,6 +4,7 @@
 
 #include "raft/base/cluster_id.h"
 #include "raft/base/cluster_version.h"
+#include "raft/base/reason.h"
 #include "raft/base/url_text.h"
 #include "server/coordination/cluster_info.h"
 

@@ -57,7 +57,7 @@ std::string members_in_words(const google::protobuf::RepeatedPtrField<pb::Cluste
 /// What a process tells the operator: whom it waits for, or what is wrong with the others. It may be empty.
 struct Advice {
   std::string text = {};
-  Reason reason = Reason::kNone;
+  Reason reason = Reason{};
   std::vector<std::string> reports = {};  ///< what a member has seen of the others; see to_report()
 };
 

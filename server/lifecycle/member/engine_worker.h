@@ -14,8 +14,8 @@
 #include <mutex>
 #include <thread>
 
-#include "server/node/node_events.h"
 #include "server/common/threads/mailbox.h"
+#include "server/node/node_events.h"
 
 namespace rallypoint::server {
 

@@ -10,10 +10,10 @@
 #include <string>
 #include <vector>
 
-#include "server/lifecycle/directory/bootstrap.h"
-#include "server/node/node_loop.h"
 #include "server/common/threads/log_loop.h"
 #include "server/common/threads/snapshotter.h"
+#include "server/lifecycle/directory/bootstrap.h"
+#include "server/node/node_loop.h"
 
 namespace rallypoint::server {
 

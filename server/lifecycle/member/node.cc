@@ -1,3 +1,4 @@
+#include "raft/base/reason.h"
 #include "server/clients/auth/authenticator.h"
 #include "server/common/config/embedded.h"
 #include "server/lifecycle/member/node.h"
@@ -99,7 +100,6 @@ void log_readiness(const Options& options) {
 }
 
 void warn_of_little_memory(const MemoryPlan& plan, const StateMachine& machine, int64_t quota_bytes) {
-  static_assert(rendezvous::WorkerStore::Limits().bytes_max == MemoryPlan::kWorkerStoreBytes);
   if (const size_t allowed = allowed_state_bytes(quota_bytes, list_limits(machine, quota_bytes)); allowed > plan.state_bytes())
     log_warning("the cluster accepts more data than this member has memory for",
                 {{"allowed_bytes", allowed}, {"room_bytes", plan.state_bytes()}, {"advice", kStateMemoryRemedy}});

@@ -2,11 +2,13 @@
 
 #include <algorithm>
 
+#include "raft/base/reason.h"
+#include "server/common/obs/logging.h"
+#include "server/common/protocol/errors.h"
 #include "server/coordination/calls/replies.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/lifecycle/member/disk_watcher.h"
-#include "server/common/obs/logging.h"
-#include "server/common/protocol/errors.h"
+#include "server/node/disk_guard.h"
 #include "storage/auth/policy.h"
 #include "storage/etcd_api/rpc.pb.h"
 
@@ -25,12 +27,6 @@ bool expects_reply(const Request& request) {
 }
 
 }  // namespace
-
-std::string advise_on_room(const storage::DiskBudget& budget, const std::string& data_dir,
-                           uint64_t needed_bytes, const std::string& purpose) {
-  return budget.describe_need(data_dir, needed_bytes) + " " + purpose +
-         "; free or add space on it, and this member goes on by itself";
-}
 
 void RoomWait::remember(const Backend& node, uint64_t unflushed_bytes) {
   const ClusterView last = node.cluster_view();

@@ -20,10 +20,6 @@
 
 namespace rallypoint::server {
 
-/// What a member tells its operator while it waits for room, with or without its node.
-std::string advise_on_room(const storage::DiskBudget& budget, const std::string& data_dir,
-                           uint64_t needed_bytes, const std::string& purpose);
-
 class RoomWait final : public Backend {
  public:
   RoomWait(storage::FileSystem& file_system, std::string data_dir)

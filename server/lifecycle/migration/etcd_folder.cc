@@ -5,11 +5,11 @@
 #include <string_view>
 #include <utility>
 
+#include "server/common/system/checked_file.h"
+#include "server/common/system/mounts.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/migration/etcd_import.h"
-#include "server/common/system/checked_file.h"
-#include "server/common/system/mounts.h"
 #include "storage/backup/etcd_schema.h"
 #include "storage/snapshot/etcd_database.h"
 

@@ -5,8 +5,8 @@
 #include <cerrno>
 #include <filesystem>
 
-#include "server/lifecycle/directory/identity.h"
 #include "server/common/system/checked_file.h"
+#include "server/lifecycle/directory/identity.h"
 #include "storage/etcd_files/etcd_log.h"
 
 namespace rallypoint::server {

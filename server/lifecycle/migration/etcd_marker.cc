@@ -5,11 +5,11 @@
 #include <string_view>
 
 #include "server/common/config/embedded.h"
+#include "server/common/obs/logging.h"
+#include "server/common/system/checked_file.h"
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/migration/etcd_folder.h"
 #include "server/lifecycle/migration/etcd_import.h"
-#include "server/common/obs/logging.h"
-#include "server/common/system/checked_file.h"
 #include "storage/etcd_files/etcd_log.h"
 
 namespace rallypoint::server {

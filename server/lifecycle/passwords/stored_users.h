@@ -9,15 +9,10 @@
 
 namespace rallypoint::server {
 
-class StateMachine;
-
 struct StoredUsers {
   auth::Policy policy;
   bool has_client_data = false;
 };
-
-/// False until a client has written a key, a lease, a run or a job.
-bool holds_client_data(const StateMachine& machine);
 
 /// Applies the whole log to a view of the directory in a temporary folder. The directory is not changed, and
 /// its member may run. It fails without a temporary folder, or if that member replaces files meanwhile.

@@ -3,10 +3,10 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "server/common/obs/logging.h"
 #include "server/lifecycle/backups/backup_directory.h"
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/founding/backup_choice.h"
-#include "server/common/obs/logging.h"
 #include "storage/backup/backup.h"
 
 namespace rallypoint::server {

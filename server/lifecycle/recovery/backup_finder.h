@@ -1,6 +1,6 @@
 // BackupFinder lists what --restore-from stands for on this machine: a file, a data directory, or in a
-// directory of scheduled backups the newest good one of each cluster. server/lifecycle/founding/backup_choice.h chooses
-// among the lists of all members.
+// directory of scheduled backups the newest good one of each cluster.
+// server/lifecycle/founding/backup_choice.h chooses among the lists of all members.
 //
 // It blocks, and reads each scheduled backup once. One thread owns it.
 #pragma once

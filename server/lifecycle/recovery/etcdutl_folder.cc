@@ -1,11 +1,11 @@
 #include "server/lifecycle/recovery/etcdutl_folder.h"
 
+#include "server/common/system/checked_file.h"
+#include "server/common/system/directory_owner.h"
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/directory/quarantine.h"
 #include "server/lifecycle/migration/etcd_marker.h"
 #include "server/lifecycle/recovery/restore_check.h"
-#include "server/common/system/checked_file.h"
-#include "server/common/system/directory_owner.h"
 #include "storage/backup/backup_input.h"
 
 namespace rallypoint::server {

@@ -1,7 +1,7 @@
 // Restore scripts for etcd take member/ for all the data: they delete it, and move or copy that of a restore
 // into its place. So our `etcdutl snapshot restore` writes such a folder beside our files
-// (server/lifecycle/migration/etcd_layout.h), and server/lifecycle/recovery/etcdutl_import.h starts a member from it. All
-// functions block.
+// (server/lifecycle/migration/etcd_layout.h), and server/lifecycle/recovery/etcdutl_import.h starts a member
+// from it. All functions block.
 #pragma once
 
 #include <string>

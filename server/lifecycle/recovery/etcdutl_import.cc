@@ -6,11 +6,11 @@
 #include <utility>
 #include <vector>
 
+#include "server/common/obs/logging.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/lifecycle/directory/quarantine.h"
 #include "server/lifecycle/founding/peer_questions.h"
 #include "server/lifecycle/migration/etcd_marker.h"
-#include "server/common/obs/logging.h"
 #include "server/lifecycle/recovery/restore.h"
 #include "server/lifecycle/recovery/restore_check.h"
 #include "storage/backup/backup.h"

@@ -5,8 +5,9 @@
 // In an empty directory, a backup of Rallypoint needs no option. A folder that etcd has saved or run on needs
 // one, and server/lifecycle/migration/etcd_folder.h has the rules and the record that both ways share.
 //
-// If the folder has replaced the marker (server/lifecycle/migration/etcd_marker.h), the operator has asked for a
-// restore. The member then sets its data aside, unless its cluster still has a quorum. All functions block.
+// If the folder has replaced the marker (server/lifecycle/migration/etcd_marker.h), the operator has asked
+// for a restore. The member then sets its data aside, unless its cluster still has a quorum. All functions
+// block.
 #pragma once
 
 #include <cstdint>

@@ -4,14 +4,14 @@
 #include <cstdio>
 #include <thread>
 
+#include "server/clients/rpc/early_listen.h"
 #include "server/common/config/options.h"
 #include "server/common/config/options_table.h"
+#include "server/common/tls/member_tls.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/lifecycle/directory/crash_notes.h"
 #include "server/lifecycle/founding/peer_questions.h"
-#include "server/clients/rpc/early_listen.h"
-#include "server/common/tls/member_tls.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::server {

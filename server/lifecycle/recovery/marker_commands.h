@@ -1,6 +1,6 @@
 // `rallypoint mark-directory` gives the directory of an earlier release the marker that stops etcd, and
-// `rallypoint undo-import` gives etcd its old files back (server/lifecycle/migration/etcd_marker.h). They run on the
-// member's machine, delete no data, and can be repeated after a crash.
+// `rallypoint undo-import` gives etcd its old files back (server/lifecycle/migration/etcd_marker.h). They run
+// on the member's machine, delete no data, and can be repeated after a crash.
 #pragma once
 
 #include <optional>

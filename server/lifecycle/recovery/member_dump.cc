@@ -2,6 +2,7 @@
 
 #include <filesystem>
 
+#include "server/common/threads/snapshot_point.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/lifecycle/directory/crash_guard.h"
@@ -10,7 +11,6 @@
 #include "server/lifecycle/recovery/refounding.h"
 #include "server/node/requests/readiness.h"
 #include "server/state/state_check.h"
-#include "server/common/threads/snapshot_point.h"
 #include "storage/engine/rocks_engine.h"
 
 namespace rallypoint::server {

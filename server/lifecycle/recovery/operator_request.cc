@@ -5,8 +5,8 @@
 #include <sstream>
 
 #include "raft/base/cluster_id.h"
-#include "server/lifecycle/directory/identity.h"
 #include "server/common/system/checked_file.h"
+#include "server/lifecycle/directory/identity.h"
 
 namespace rallypoint::server {
 namespace {

@@ -1,6 +1,6 @@
 // `rallypoint recover` leads out of a lost quorum. It runs on a surviving member's machine, asks the others,
-// says what may be lost, and leaves a request for the member (server/lifecycle/recovery/operator_request.h). It also
-// decides for a restore that waits, and makes a copy of a directory the cluster of a drill.
+// says what may be lost, and leaves a request for the member (server/lifecycle/recovery/operator_request.h).
+// It also decides for a restore that waits, and makes a copy of a directory the cluster of a drill.
 #pragma once
 
 #include <optional>

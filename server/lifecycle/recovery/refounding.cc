@@ -2,13 +2,13 @@
 
 #include <algorithm>
 
+#include "server/common/layer.h"
+#include "server/common/threads/snapshot_point.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/founding/backup_choice.h"
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
-#include "server/common/threads/snapshot_point.h"
 #include "storage/auth/auth_row_keys.h"
-#include "storage/auth/auth_rows.pb.h"
 
 namespace rallypoint::server {
 namespace {
@@ -28,22 +28,13 @@ Status replace_token_secret(storage::Engine& engine, const std::string& secret) 
   return engine.write(batch);
 }
 
-/// Tokens are bound to the id of their cluster, and workers get a new one only with a new round.
-Status mark_runs_with_tokens(storage::Engine& engine) {
+/// Tokens are bound to the id of their cluster.
+Status mark_tokens_void(storage::Engine& engine) {
   const auto row = engine.get(rows::kMeta);
   if (!row.is_ok() || !row->has_value()) return row.status();
   pb::StateMeta meta;
-  if (!meta.ParseFromString(**row) || meta.version() < static_cast<uint64_t>(since::kRefoundedRounds))
-    return Status::ok();
-  storage::WriteBatch batch;
-  RALLY_RETURN_IF_ERROR(
-      engine.scan(auth::kRunPrincipalRows, auth::kRowsEnd, [&](std::string_view, std::string_view value) {
-        pb::RunPrincipal principal;
-        if (principal.ParseFromArray(value.data(), static_cast<int>(value.size())))
-          batch.put(std::string(rendezvous::RunBook::kRefoundedRows) + principal.run(), "");
-        return true;
-      }));
-  return batch.empty() ? Status::ok() : engine.write(batch);
+  if (!meta.ParseFromString(**row)) return Status::ok();
+  return layer().mark_tokens_void(static_cast<ClusterVersion>(meta.version()), engine);
 }
 
 void note_predecessor(const pb::ClusterInfo& before, uint64_t cluster_id, const raft::SnapshotMeta& applied,
@@ -75,9 +66,7 @@ Status replace_members(storage::Engine& engine, const raft::Membership& membersh
   batch.put(std::string(rows::kMeta), meta.SerializeAsString());
   for (const std::string_view table : {rows::kMember, rows::kSession, rows::kAlarm})
     batch.erase_range(std::string(table), rows::end_of(table));
-  // The lost history may have used further quorum ids.
-  if (meta.version() >= static_cast<uint64_t>(since::kLighthouses))
-    batch.put(std::string(rendezvous::LighthouseBook::kRestoredRow), "");
+  layer().mark_restored(static_cast<ClusterVersion>(meta.version()), batch);
   RALLY_RETURN_IF_ERROR(engine.write(batch));
   return engine.flush();
 }
@@ -155,7 +144,7 @@ Status begin_log(storage::FileSystem& fs, const std::string& dir, pb::Identity f
     const auto engine = storage.open_engine(state->current().path);
     if (!engine.is_ok()) return engine.status();
     RALLY_RETURN_IF_ERROR(replace_token_secret(**engine, file.token_secret()));
-    RALLY_RETURN_IF_ERROR(mark_runs_with_tokens(**engine));
+    RALLY_RETURN_IF_ERROR(mark_tokens_void(**engine));
     RALLY_RETURN_IF_ERROR(replace_members(**engine, start.membership));
     RALLY_RETURN_IF_ERROR(fs.remove_all(state->snapshots()));  // They name the former members.
   }

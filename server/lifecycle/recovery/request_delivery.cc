@@ -10,9 +10,9 @@
 #include <thread>
 
 #include "raft/base/option_text.h"
-#include "server/lifecycle/directory/identity.h"
 #include "server/clients/rpc/early_listen.h"
 #include "server/common/system/checked_file.h"
+#include "server/lifecycle/directory/identity.h"
 
 namespace rallypoint::server {
 namespace {

@@ -1,5 +1,6 @@
 // What the commands `recover`, `retire` and `revive` share: they read a member's options, ask the operator,
-// and hand a request to the member (server/lifecycle/recovery/operator_request.h). These functions block and print.
+// and hand a request to the member (server/lifecycle/recovery/operator_request.h). These functions block and
+// print.
 #pragma once
 
 #include <functional>

@@ -137,8 +137,7 @@ Status describe_contents(const std::shared_ptr<storage::Engine>& engine, Restore
   add(machine.v3().lessor().size(), "lease");
   add(machine.auth().policy().users.size(), "user");
   add(machine.auth().policy().roles.size(), "role");
-  add(machine.rally().jobs().size(), "job");
-  add(machine.rally().runs().size(), "run");
+  for (const auto& [count, thing] : machine.service().summary().contents) add(count, thing);
   add(v2_keys, "v2 key");
   restored.contents += machine.auth().policy().enabled ? "; authentication is on" : "; authentication is off";
   restored.revision = machine.v3().keyspace().revision();

@@ -10,6 +10,7 @@
 
 #include "raft/base/caught_check.h"
 #include "raft/base/damaged_data.h"
+#include "server/common/layer.h"
 #include "server/lifecycle/migration/etcd_import.h"
 #include "server/lifecycle/recovery/member_mirror.h"
 #include "server/lifecycle/recovery/refounding.h"
@@ -22,13 +23,6 @@
 
 namespace rallypoint::server {
 namespace {
-
-/// True for a value or a queue's item. Loading does not look into these.
-bool is_data_of_worker_store(std::string_view row) {
-  using rendezvous::StoreTable;
-  return row.starts_with(StoreTable::kRowPrefix) && StoreTable::cut_prefix(row) &&
-         (row.starts_with('k') || row.starts_with('q'));
-}
 
 /// An engine in memory that keeps only what can still make StateMachine::open() fail.
 ///
@@ -76,7 +70,7 @@ class TrialEngine final : public storage::Engine {
   Status put(const std::string& key, std::string_view value) {
     if (key.starts_with(mvcc::kRowPrefix)) return put_revision(key, value);
     std::string& kept = rows_[key];
-    kept = is_data_of_worker_store(key) ? std::string_view() : value;
+    kept = layer().is_opaque_row(key) ? std::string_view() : value;
     // The reader of the backup compares the tally with all rows.
     if (pb::StateMeta meta; key == rows::kMeta && meta.ParseFromString(kept)) {
       meta.clear_keyspace();

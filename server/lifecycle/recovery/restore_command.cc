@@ -11,16 +11,16 @@
 
 #include "raft/base/known_texts.h"
 #include "raft/base/option_text.h"
+#include "server/clients/rpc/early_listen.h"
 #include "server/common/config/image_defaults.h"
 #include "server/common/config/options.h"
 #include "server/common/config/options_table.h"
-#include "server/lifecycle/recovery/backup_finder.h"
-#include "server/lifecycle/recovery/etcdutl_folder.h"
-#include "server/lifecycle/recovery/restore.h"
-#include "server/clients/rpc/early_listen.h"
 #include "server/common/system/descriptors.h"
 #include "server/common/system/directory_owner.h"
 #include "server/common/system/private_files.h"
+#include "server/lifecycle/recovery/backup_finder.h"
+#include "server/lifecycle/recovery/etcdutl_folder.h"
+#include "server/lifecycle/recovery/restore.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::server {

@@ -1,6 +1,7 @@
 // `rallypoint retire` makes a member leave its cluster for another one, and `rallypoint revive` makes a
-// member vote again that was retired or that waits for a recovered cluster (server/lifecycle/founding/hold.h). Neither
-// deletes anything. They run on the member's machine (server/lifecycle/recovery/operator_request.h).
+// member vote again that was retired or that waits for a recovered cluster
+// (server/lifecycle/founding/hold.h). Neither deletes anything. They run on the member's machine
+// (server/lifecycle/recovery/operator_request.h).
 #pragma once
 
 #include <optional>

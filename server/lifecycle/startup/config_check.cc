@@ -10,10 +10,10 @@
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/file_options.h"
 #include "server/common/obs/logging.h"
+#include "server/common/tls/certificate_checks.h"
 #include "server/lifecycle/passwords/password_files.h"
 #include "server/lifecycle/passwords/stored_users.h"
 #include "server/lifecycle/startup/data_check.h"
-#include "server/common/tls/certificate_checks.h"
 
 namespace rallypoint::server {
 namespace {

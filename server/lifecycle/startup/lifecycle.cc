@@ -4,10 +4,10 @@
 #include <utility>
 
 #include "raft/base/server_bug.h"
+#include "server/common/obs/logging.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/quarantine.h"
-#include "server/common/obs/logging.h"
 #include "server/lifecycle/recovery/refounding.h"
 
 namespace rallypoint::server {

@@ -15,15 +15,18 @@
 //                      a leader replaces its data, its cluster serves again, `revive`, or `recover`
 //
 // Three rules hold in all states:
-//   1. A cluster that has a quorum and something to lose keeps serving (server/lifecycle/founding/self_check.h).
+//   1. A cluster that has a quorum and something to lose keeps serving
+//      (server/lifecycle/founding/self_check.h).
 //   2. Data moves aside only when a leader offers a replacement (server/lifecycle/founding/hold.h).
 //   3. Members that reach each other never found two clusters, and the newest data among them wins
 //      (server/lifecycle/founding/enrollment.h, server/lifecycle/recovery/recovery_agreement.h).
-// In doubt, a process waits and names the command that decides (server/lifecycle/recovery/operator_request.h).
+// In doubt, a process waits and names the command that decides
+// (server/lifecycle/recovery/operator_request.h).
 //
 // A clone stops without a change. Stopping a process changes nothing. raft/receipts.h notices a rollback. In
 // WAITING and HELD, a node without data runs, so that probes and `status` work. --restore-from makes an empty
-// directory a restored one while it waits, and so does --import-etcd-data (server/lifecycle/migration/etcd_folder.h).
+// directory a restored one while it waits, and so does --import-etcd-data
+// (server/lifecycle/migration/etcd_folder.h).
 //
 // The owner drives it like this. It has no clock and no network, so the simulation can drive it too.
 //

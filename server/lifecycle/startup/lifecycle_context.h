@@ -41,7 +41,8 @@ struct LifecycleTools {
   std::string join_secret = {};
   std::function<int64_t()> unix_time =
       nullptr;  ///< in seconds; if it is null, a request to recover never ends
-  /// These two serve --restore-from (server/lifecycle/recovery/backup_finder.h, server/lifecycle/recovery/restore.h).
+  /// These two serve --restore-from (server/lifecycle/recovery/backup_finder.h,
+  /// server/lifecycle/recovery/restore.h).
   std::function<std::vector<pb::BackupOffer>()> find_backups = nullptr;
   std::function<Status(const std::string& file)> restore = nullptr;
 };

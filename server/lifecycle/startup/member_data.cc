@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "server/lifecycle/directory/quarantine.h"
 #include "server/common/system/checked_file.h"
+#include "server/lifecycle/directory/quarantine.h"
 
 namespace rallypoint::server {
 namespace {

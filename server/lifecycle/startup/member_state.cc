@@ -4,11 +4,12 @@
 #include <set>
 #include <utility>
 
+#include "raft/base/reason.h"
+#include "server/common/obs/logging.h"
+#include "server/common/system/checked_file.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/quarantine.h"
-#include "server/common/obs/logging.h"
-#include "server/common/system/checked_file.h"
 
 namespace rallypoint::server {
 namespace {

@@ -1,5 +1,5 @@
-// The state MEMBER of a Lifecycle (server/lifecycle/startup/lifecycle.h): the directory has an identity, and the
-// process checks from time to time whether that is still valid.
+// The state MEMBER of a Lifecycle (server/lifecycle/startup/lifecycle.h): the directory has an identity, and
+// the process checks from time to time whether that is still valid.
 #pragma once
 
 #include <functional>

@@ -5,9 +5,9 @@
 
 #include "raft/base/server_bug.h"
 #include "server/common/config/embedded.h"
-#include "server/coordination/cluster_info.h"
 #include "server/common/obs/logging.h"
 #include "server/common/system/checked_file.h"
+#include "server/coordination/cluster_info.h"
 
 namespace rallypoint::server {
 namespace {

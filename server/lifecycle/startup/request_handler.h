@@ -1,5 +1,5 @@
-// RequestHandler carries out the operator's requests (server/lifecycle/recovery/operator_request.h) in any state of the
-// Lifecycle that owns it. It outlives the states, because an agreement to recover does.
+// RequestHandler carries out the operator's requests (server/lifecycle/recovery/operator_request.h) in any
+// state of the Lifecycle that owns it. It outlives the states, because an agreement to recover does.
 #pragma once
 
 #include <vector>

@@ -3,13 +3,14 @@
 #include <algorithm>
 #include <utility>
 
+#include "raft/base/reason.h"
+#include "server/common/obs/logging.h"
+#include "server/common/system/checked_file.h"
 #include "server/coordination/cluster_info.h"
 #include "server/coordination/size_keeper.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/quarantine.h"
-#include "server/common/obs/logging.h"
 #include "server/lifecycle/recovery/restore.h"
-#include "server/common/system/checked_file.h"
 
 namespace rallypoint::server {
 namespace {

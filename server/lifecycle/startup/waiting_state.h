@@ -1,5 +1,5 @@
-// The states WAITING and HELD of a Lifecycle (server/lifecycle/startup/lifecycle.h): the process is in no cluster. It
-// runs a node without data, and carries out what its Enrollment decides.
+// The states WAITING and HELD of a Lifecycle (server/lifecycle/startup/lifecycle.h): the process is in no
+// cluster. It runs a node without data, and carries out what its Enrollment decides.
 #pragma once
 
 #include <optional>

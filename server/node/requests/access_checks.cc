@@ -76,10 +76,9 @@ class AccessVisitor {
   Status operator()(const V3WatchFlow&) const { return Status::ok(); }
   Status operator()(const V3More&) const { return Status::ok(); }
 
-  Status operator()(WaitingRead::RallyCallId) const { return Status::ok(); }
+  Status operator()(WaitingRead::ServiceRead) const { return Status::ok(); }
   Status operator()(WaitingRead::LeaseQuestionId) const { return Status::ok(); }
   Status operator()(WaitingRead::GatedRequestId) const { return Status::ok(); }
-  Status operator()(WaitingRead::LighthouseConfirmation) const { return Status::ok(); }
   Status operator()(WaitingRead::FreshnessProbe) const { return Status::ok(); }
 
  private:

@@ -1,5 +1,5 @@
-// Applies the access rules (server/state/access_rules.h) to the requests of server/common/protocol/api.h. Each check
-// looks at the present state, and returns OK or the error for the client.
+// Applies the access rules (server/state/access_rules.h) to the requests of server/common/protocol/api.h.
+// Each check looks at the present state, and returns OK or the error for the client.
 #pragma once
 
 #include <string>

@@ -4,6 +4,7 @@
 #include <utility>
 #include <variant>
 
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "server/node/requests/access_checks.h"
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "rendezvous/dispatch.h"
+#include "rendezvous/cluster_methods.h"
 #include "server/node/requests/inspect_list.h"
 #include "server/node/requests/inspect_tokens.h"
 
@@ -27,9 +27,9 @@ v1::InspectClusterResponse own_part_of_cluster_view(auth::Caller caller, const R
   storage.set_revision(keyspace.revision());
   storage.set_compacted_revision(std::max<int64_t>(keyspace.compacted(), 0));
   if (!response.is_root()) return response;
-  const RallyState& rally = machine.rally();
-  storage.set_job_bytes(rally.jobs().ended_bytes() + rally.jobs().open_bytes() + rally.runs().open_bytes());
-  storage.set_worker_store_bytes(rally.store().bytes());
+  const ServiceSummary service = machine.service().summary();
+  storage.set_job_bytes(service.record_bytes);
+  storage.set_worker_store_bytes(service.value_bytes);
   storage.set_v2_keys(machine.tree().size());
   return response;
 }
@@ -44,7 +44,7 @@ std::unique_ptr<LongRead> make_inspect_list(const google::protobuf::Message& mes
       [&](const v1::InspectTorchRunsRequest& request) { return list_torch_runs(request, caller); },
       [&](const v1::ListTokensRequest& request) { return list_run_tokens(request, caller); }};
   std::unique_ptr<LongRead> list;
-  rendezvous::for_each_method([&]<class Row>(Row) {
+  rendezvous::for_each_row<rendezvous::kClusterMethods>([&]<class Row>(Row) {
     if constexpr (Row::kRow.handler == rendezvous::Handler::kInspect)
       if (message.GetDescriptor() == Row::Request::descriptor())
         list = make(static_cast<const typename Row::Request&>(message));
@@ -57,7 +57,11 @@ std::unique_ptr<LongRead> make_inspect_list(const google::protobuf::Message& mes
 
 Status check_inspection(const google::protobuf::Message& request, auth::Caller caller,
                         const auth::Policy& policy) {
-  const bool needs_root = rendezvous::method_of(request).rights == rendezvous::Rights::kRoot;
+  bool needs_root = true;
+  rendezvous::for_each_row<rendezvous::kClusterMethods>([&]<class Row>(Row) {
+    if (request.GetDescriptor() == Row::Request::descriptor())
+      needs_root = Row::kRow.rights == rendezvous::Rights::kRoot;
+  });
   return needs_root ? policy.check_root(caller) : policy.check_user(caller);
 }
 

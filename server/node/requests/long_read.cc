@@ -167,31 +167,6 @@ class LongListing final : public LongRead, private v2::Listing::Visitor {
   ListingEncoder json_;
 };
 
-class LongRallyRead final : public LongRead {
- public:
-  explicit LongRallyRead(OpenListing open) : open_(std::move(open)) {}
-  Result<Progress> next(const ReadContext& context, mvcc::Pieces& out) override {
-    if (!listing_) {
-      auto listing = open_(context);
-      if (!listing.is_ok()) return listing.status();
-      listing_ = std::move(*listing);
-    }
-    out.add(listing_->take(Keyspace::kSliceBytes));
-    return listing_->is_empty() ? Progress::kDone : Progress::kIncomplete;
-  }
-  bool restart() override {
-    listing_.reset();
-    return true;
-  }
-  [[nodiscard]] size_t bytes_held() const override { return listing_ ? listing_->bytes_held() : 0; }
-  [[nodiscard]] bool ends_with_policy_change() const override { return false; }
-  [[nodiscard]] bool builds_in_one_step() const override { return !listing_; }
-
- private:
-  OpenListing open_;
-  std::optional<rendezvous::Listing> listing_;
-};
-
 }  // namespace
 
 Result<LongRead::Progress> LongReader::next(const ReadContext&, mvcc::Pieces& out) {
@@ -209,10 +184,6 @@ std::unique_ptr<LongRead> make_long_read(V3Read request, size_t part_bytes) {
 
 std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request) {
   return std::make_unique<LongListing>(std::move(request));
-}
-
-std::unique_ptr<LongRead> make_long_read(OpenListing open) {
-  return std::make_unique<LongRallyRead>(std::move(open));
 }
 
 }  // namespace rallypoint::server

@@ -6,11 +6,9 @@
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <memory>
 #include <utility>
 
-#include "rendezvous/job/listing.h"
 #include "server/coordination/calls/replies.h"
 #include "server/state/state_machine.h"
 #include "storage/mvcc/pieces.h"
@@ -71,8 +69,5 @@ class LongReader : public LongRead {
 /// `part_bytes`.
 std::unique_ptr<LongRead> make_long_read(V3Read request, size_t part_bytes);
 std::unique_ptr<LongRead> make_long_read(v2::ReadRequest request);
-/// For an answer of rallypoint.v1. `open` runs in the first slice, and checks the permissions.
-using OpenListing = std::function<Result<rendezvous::Listing>(const ReadContext&)>;
-std::unique_ptr<LongRead> make_long_read(OpenListing open);
 
 }  // namespace rallypoint::server

@@ -4,6 +4,7 @@
 #include <iterator>
 #include <utility>
 
+#include "raft/base/reason.h"
 #include "server/node/requests/step_pause.h"
 
 namespace rallypoint::server {

@@ -1,5 +1,6 @@
 // LongReads: decides which reads are answered at once, and runs the others in slices
-// (server/node/requests/long_read.h). Connections take turns, so a client gains nothing by sending many reads.
+// (server/node/requests/long_read.h). Connections take turns, so a client gains nothing by sending many
+// reads.
 //
 //   queued --> running --> joining its pieces --> answered
 //     ^                          |
@@ -9,8 +10,8 @@
 // It also loads the rows that a running read must look at, such as values to sort or compare.
 //
 // The size of an answer is not known beforehand. So a read pauses while there is no room to build it or to
-// send it (server/common/protocol/memory_account.h). If it turns out too large beside the unread answers of others,
-// it frees what it has built, and begins again when they have been read.
+// send it (server/common/protocol/memory_account.h). If it turns out too large beside the unread answers of
+// others, it frees what it has built, and begins again when they have been read.
 //
 // Owned by the node loop, single-threaded.
 #pragma once

@@ -1,9 +1,10 @@
 #include "server/node/requests/readiness.h"
 
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "server/common/protocol/errors.h"
-#include "server/state/command.pb.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/command.pb.h"
 
 namespace rallypoint::server {
 namespace {

@@ -3,6 +3,7 @@
 #include <string>
 #include <variant>
 
+#include "raft/base/reason.h"
 #include "server/common/protocol/errors.h"
 #include "server/node/requests/write_traits.h"
 #include "server/state/space_rules.h"
@@ -37,7 +38,7 @@ Status check_waiting_pool(const Request& request, const Account& account) {
       rally ? rally->logged
             : std::holds_alternative<V2Write>(request) || std::holds_alternative<V3Write>(request);
   if (!is_write && bytes < MemoryPlan::kSmallRequestBytes) return Status::ok();
-  // Agents and workers retry after Unavailable, and exit after any other code.
+  // The service's clients retry after Unavailable, and exit after any other code.
   return rally ? Status::unavailable("too many writes wait for a majority")
                : Status::of(Reason::kTooManyRequests);
 }

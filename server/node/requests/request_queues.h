@@ -8,9 +8,9 @@
 #include <cstdint>
 #include <variant>
 
+#include "server/common/protocol/api.h"
 #include "server/coordination/calls/proposals.h"
 #include "server/coordination/calls/replies.h"
-#include "server/common/protocol/api.h"
 #include "server/node/requests/long_reads.h"
 #include "server/node/requests/read_index_batches.h"
 #include "server/node/requests/wide_writes.h"
@@ -29,17 +29,14 @@ struct RequestContext {
 
 /// A request that waits for a read index.
 struct WaitingRead {
-  /// Refers to a call in RallyRequests.
-  struct RallyCallId {
+  /// Refers to a read of the CallService.
+  struct ServiceRead {
     uint64_t id;
+    bool is_of_client;  ///< Otherwise the service asks for itself.
   };
   /// Refers to a question in LeaseCoordinator.
   struct LeaseQuestionId {
     uint64_t id;
-  };
-  /// Refers to a confirmation in LighthouseLeader.
-  struct LighthouseConfirmation {
-    uint64_t number;
   };
   /// Refers to a request in AccessGate.
   struct GatedRequestId {
@@ -51,8 +48,8 @@ struct WaitingRead {
   };
 
   Call call;  ///< empty if the owner of the id handles cancellation
-  std::variant<V2Read, V2Write, V3Read, V3KeepAlive, RallyCallId, LeaseQuestionId, GatedRequestId,
-               LighthouseConfirmation, FreshnessProbe>
+  std::variant<V2Read, V2Write, V3Read, V3KeepAlive, ServiceRead, LeaseQuestionId, GatedRequestId,
+               FreshnessProbe>
       request;
   Instant deadline;
 };

@@ -4,9 +4,9 @@
 #include <utility>
 #include <variant>
 
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
-#include "rendezvous/dispatch.h"
 #include "server/node/requests/access_checks.h"
 
 namespace rallypoint::server {
@@ -29,18 +29,16 @@ V3Requests::Settings with_planted_bug(V3Requests::Settings settings) {
 
 }  // namespace
 
-Requests::Requests(NodeId self, const Limits& limits, Duration election_timeout)
+Requests::Requests(NodeId self, const Limits& limits, Duration election_timeout, ServiceLinks links)
     : self_(self),
       limits_(limits),
       queues_(self, limits.v3.reads),
       lease_coordinator_(self, limits.session, limits.v3.cluster_id, queues_.proposals, queues_.replies),
       renewals_(self, limits.v3.cluster_id, queues_.proposals, queues_.replies),
-      agents_(self, limits.session),
       v2_({limits.request_timeout, limits.v3.reads.at_once_keys_max, limits.memory_quota_bytes}, queues_),
       v3_(self, with_planted_bug(limits.v3), queues_, lease_coordinator_, renewals_),
-      rally_({limits.v3.timeout, limits.memory_quota_bytes, limits.keeps_store_keys, limits.compat}, queues_,
-             agents_),
-      freshness_(election_timeout) {}
+      freshness_(election_timeout),
+      links_(std::move(links)) {}
 
 void Requests::start(const raft::Config& config, const raft::Core& core, const RequestContext& context) {
   follow_policy(context);
@@ -100,11 +98,7 @@ void Requests::admit(Request&& request, const RequestContext& context, const v2:
         v3_.send_watch_away(flow.call, context);
       },
       [&](V3More& more) { v3_.resume(more.call); },
-      [&](RallyCall& call) {
-        if (rendezvous::method_of(call.kind).handler == rendezvous::Handler::kLighthouse)
-          return lighthouse_calls_.admit(std::move(call), context.now);
-        rally_.admit(std::move(call), context);
-      },
+      [&](RallyCall& call) { service_->admit(std::move(call), context); },
       [&](CancelCall& cancellation) { cancel(cancellation, context); },
       [&](auto&) { RALLY_CHECK(false, "the node loop must handle this kind of request:", request.index()); },
   };
@@ -115,11 +109,6 @@ void Requests::probe_freshness(Instant now) {
   if (freshness_.take_probe_due(now))
     queues_.reads.add({{}, WaitingRead::FreshnessProbe{now}, now + limits_.request_timeout},
                       /*is_poll=*/true);
-}
-
-void Requests::update_freshness(const FreshnessTracker::Facts& facts, Instant now) {
-  freshness_.update(facts, now);
-  rally_.set_service(freshness_.state(), freshness_.lag());
 }
 
 void Requests::take_relayed_renewals(NodeId from, const Bytes& questions, const RequestContext& context) {
@@ -136,18 +125,15 @@ void Requests::cancel(const CancelCall& request, const RequestContext& context) 
   }
   gate_.cancel(request.call);
   relay_.cancel(request.call);
-  lighthouse_calls_.cancel(request.call);
   if (!RALLY_SERVER_BUG(kVanishedClientStays)) v3_.cancel(request.call);
-  rally_.cancel(request.call, context.now,
-                request.given_up ? AgentLiveness::End::kGivenUp : AgentLiveness::End::kBroken);
+  service_->cancel(request, context.now);
 }
 
 void Requests::leader_changed() {
   queues_.proposals.again();
   lease_coordinator_.leader_changed();
   relay_.leader_changed();
-  agents_.report_all();
-  lighthouse_calls_.leader_changed();
+  service_->leader_changed();
 }
 
 void Requests::confirm_lease_questions(Instant now) {
@@ -156,15 +142,10 @@ void Requests::confirm_lease_questions(Instant now) {
     queues_.reads.add({{}, WaitingRead::LeaseQuestionId{id}, deadline});
 }
 
-void Requests::confirm_quorums(Instant now) {
-  if (const uint64_t number = lighthouse_leader_.start_confirming(now))
-    queues_.reads.add({{}, WaitingRead::LighthouseConfirmation{number}, now + limits_.request_timeout});
-}
-
 void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& clock,
                            const RaftPosition& at) {
   const RequestContext context{machine, now, at};
-  if (rally_.is_retry_due()) rally_.retry_paused(context);
+  service_->step(CallService::Step::kBeforeReads, context);
   const Index applied = RALLY_SERVER_BUG(kServeBeforeApplied) ? Index(UINT64_MAX) : at.applied;
   for (WaitingRead& ready : queues_.reads.take_ready(applied)) {
     if (Status status = check_access(ready, machine);
@@ -180,9 +161,9 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
           ++keyless_reads_;
           v3_.execute_read(renewal, ready.deadline, context);
         },
-        [&](WaitingRead::RallyCallId call) {
-          ++keyless_reads_;
-          rally_.execute_read(call.id, context);
+        [&](WaitingRead::ServiceRead read) {
+          if (read.is_of_client) ++keyless_reads_;
+          service_->execute_read(read, context);
         },
         [&](WaitingRead::GatedRequestId gated) {
           auto request = gate_.execute_read(gated.id, context);
@@ -190,9 +171,6 @@ void Requests::serve_reads(StateMachine& machine, Instant now, const v2::Clock& 
             admit(std::move(*request), context, clock);
         },
         [&](WaitingRead::FreshnessProbe probe) { freshness_.on_probe_applied(probe.asked); },
-        [&](WaitingRead::LighthouseConfirmation confirmation) {
-          lighthouse_leader_.confirmed(confirmation.number);
-        },
         [&](WaitingRead::LeaseQuestionId question) {
           lease_coordinator_.confirmed(question.id, machine, now, at);
         },
@@ -210,8 +188,7 @@ void Requests::applied(Effects& effects, StateMachine& machine, Instant now, con
     if (const auto waiter = queues_.proposals.finish(answer.sequence))
       write_applied(*waiter, answer, context);
   }
-  agents_.entered(effects.agents_entered, machine.rally().runs(), now);
-  rally_.entries_applied(effects, context);
+  service_->entries_applied(effects, context);
   v3_.entries_applied(effects, context);
   v2_.entries_applied(effects, context);
 }
@@ -224,7 +201,7 @@ void Requests::follow_policy(const RequestContext& context) {
   const PolicyChange change{*before, policy};
   v2_.policy_changed(change, context);
   v3_.policy_changed(change, context);
-  rally_.policy_changed(change, context);
+  service_->policy_changed(change, context);
 }
 
 void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& answer,
@@ -241,7 +218,7 @@ void Requests::write_applied(const Proposals::Waiter& waiter, Effects::Answer& a
   const ByRequestKind handlers{
       [&](v2::Outcome& outcome) { v2_.write_applied(waiter.call, std::move(outcome), context); },
       [&](mvcc::Outcome& outcome) { v3_.writes().write_applied(waiter.call, std::move(outcome), context); },
-      [&](rendezvous::Answer& outcome) { rally_.write_applied(waiter.call, std::move(outcome), context); },
+      [&](service::Answer& outcome) { service_->write_applied(waiter.call, std::move(outcome), context); },
   };
   std::visit(handlers, answer.outcome);
 }
@@ -252,7 +229,7 @@ void Requests::state_replaced(const StateMachine& machine, Instant now, const Ra
   readiness_.update(machine, incarnation() != 0);
   if (!RALLY_SERVER_BUG(kV2WatchSkipsSnapshot)) v2_.state_replaced(context);
   v3_.state_replaced(context);
-  rally_.state_replaced(context);
+  service_->state_replaced(context);
   queues_.proposals.finish_if(
       [&](uint64_t sequence) { return machine.sessions().was_applied(self_, incarnation(), sequence); },
       [&](const Proposals::Waiter& waiter) { write_applied_by_snapshot(waiter, context); });
@@ -267,7 +244,7 @@ void Requests::write_applied_by_snapshot(const Proposals::Waiter& waiter, const 
     case Proposals::Kind::kV3:
       return v3_.writes().fail_write(waiter.call, status, context.at);
     case Proposals::Kind::kRally:
-      return rally_.fail_write(waiter.call, status, context.now, context.at);
+      return service_->fail_write(waiter.call, status, context.now, context.at);
     case Proposals::Kind::kRenewals:
       // The snapshot does not say whether unchecked renewals were refused.
       if (!context.machine.auth().policy().allows_everything(waiter.call.caller))
@@ -292,15 +269,14 @@ void Requests::expire(Instant now, const RaftPosition& at) {
   for (const WaitingRead& read : queues_.reads.take_expired(now)) read_timed_out(read, now, at);
   lease_coordinator_.expire(now, at);
   relay_.expire(now, at);
-  rally_.expire(now, at);
-  lighthouse_calls_.expire(now, at);
+  service_->expire(now, at);
 }
 
 void Requests::write_refused(const Proposals::Waiter& waiter, Instant now, const RaftPosition& at) {
   Status status = Status::of(Reason::kTooManyRequests).with_reason(Reason::kOverloaded);
   if (waiter.kind == Proposals::Kind::kRally)
-    return rally_.fail_write(waiter.call, {Code::kUnavailable, kOverloadedText, Reason::kOverloaded}, now,
-                             at);
+    return service_->fail_write(waiter.call, {Code::kUnavailable, kOverloadedText, Reason::kOverloaded}, now,
+                                at);
   if (waiter.kind == Proposals::Kind::kV2) return queues_.replies.fail(waiter.call, std::move(status), at);
   if (waiter.is_retried) status = {Code::kUnavailable, status.message(), Reason::kOverloaded};
   v3_.writes().fail_write(waiter.call, std::move(status), at);
@@ -320,7 +296,7 @@ bool Requests::write_timed_out(const Proposals::Waiter& waiter, bool was_propose
     case Proposals::Kind::kV3:
       return v3_.writes().write_timed_out(waiter.call, was_proposed, at);
     case Proposals::Kind::kRally:
-      rally_.fail_write(waiter.call, status, now, at);
+      service_->fail_write(waiter.call, status, now, at);
       break;
     case Proposals::Kind::kRenewals:
       renewals_.failed(waiter.call.token, at);
@@ -336,15 +312,14 @@ void Requests::read_timed_out(const WaitingRead& read, Instant now, const RaftPo
   ++reads_timed_out_;
   // LeaseCoordinator::expire() ends its own questions.
   if (std::holds_alternative<WaitingRead::LeaseQuestionId>(read.request)) return;
-  if (std::holds_alternative<WaitingRead::LighthouseConfirmation>(read.request)) return;
   if (const auto* gated = std::get_if<WaitingRead::GatedRequestId>(&read.request))
     return gate_.time_out(gated->id, at);
   const bool is_v3 =
       std::holds_alternative<V3Read>(read.request) || std::holds_alternative<V3KeepAlive>(read.request);
   const Status status = Status::unavailable(is_v3 ? "etcdserver: request timed out"
                                                   : "no leader answered in time; nothing was changed");
-  if (const auto* call = std::get_if<WaitingRead::RallyCallId>(&read.request))
-    return rally_.fail_read(call->id, status, now, at);
+  if (const auto* of_service = std::get_if<WaitingRead::ServiceRead>(&read.request))
+    return service_->fail_read(*of_service, status, now, at);
   queues_.replies.fail(read.call, status, at);
 }
 
@@ -352,21 +327,19 @@ void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition
   expire(now, at);
   queues_.reads.retry_overdue(now, limits_.retry_after);
   v3_.tick({machine, now, at});
-  rally_.retry_paused({machine, now, at});
-  lighthouse_calls_.tick({machine, now, at}, incarnation() != 0);
+  service_->step(CallService::Step::kSlowTick, {machine, now, at});
 }
 
 void Requests::flush() {
   queues_.long_reads.end_turn();
-  rally_.end_turn();
+  service_->end_turn();
   v3_.flush_watches(freshness_.state().freshness);
   queues_.replies.flush();
 }
 
 bool Requests::is_calm(Instant until) const {
   return writes_waiting() == 0 && queues_.reads.is_empty() && lease_coordinator_.is_idle() &&
-         renewals_.is_idle() && !v3_.waits_for_memory() && lighthouse_calls_.is_idle() &&
-         until <= std::min(rally_.next_deadline(), agents_.next_deadline());
+         renewals_.is_idle() && !v3_.waits_for_memory() && until <= service_->next_deadline();
 }
 
 }  // namespace rallypoint::server

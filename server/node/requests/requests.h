@@ -1,5 +1,5 @@
 // Requests: the clients' calls at this member, from their arrival at the node loop until their last reply.
-// It passes each call to the class of its API: V2Requests, V3Requests or RallyRequests. All three have the
+// It passes each call to the class of its API: V2Requests, V3Requests or the CallService. All three have the
 // same steps:
 //
 //   admit() --+--> propose() --> [proposals] ---> write_applied() ----------------------+--> [replies]
@@ -17,20 +17,17 @@
 
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <utility>
 #include <vector>
 
-#include "raft/base/option_defaults.h"
-#include "server/training/calls/agent_liveness.h"
+#include "server/common/protocol/api.h"
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
-#include "server/training/calls/lighthouse_leader.h"
 #include "server/coordination/renewal_relay.h"
-#include "server/common/protocol/api.h"
 #include "server/node/requests/access_gate.h"
-#include "server/training/calls/lighthouse_calls.h"
+#include "server/node/requests/call_service.h"
 #include "server/node/requests/published_policy.h"
-#include "server/training/calls/rally_requests.h"
 #include "server/node/requests/request_checks.h"
 #include "server/node/requests/request_queues.h"
 #include "server/node/requests/v2_requests.h"
@@ -41,17 +38,9 @@ namespace rallypoint::server {
 
 class Requests {
  public:
-  struct Limits {
-    Duration request_timeout = Duration::seconds(25);  ///< of v2 requests
-    Duration retry_after = Duration::millis(1000);     ///< a proposal or read index counts as lost after this
-    V3Requests::Settings v3;
-    /// The quota of the v2 tree, and of the jobs that have not ended.
-    int64_t memory_quota_bytes = option_defaults::kQuotaBackendBytes;
-    uint64_t session = 0;           ///< random per process
-    bool keeps_store_keys = false;  ///< --keep-store-keys
-    Compat compat = Compat::kNone;  ///< --compat
-  };
-  Requests(NodeId self, const Limits& limits, Duration election_timeout = Duration::seconds(1));
+  using Limits = RequestLimits;
+  Requests(NodeId self, const Limits& limits, Duration election_timeout = Duration::seconds(1),
+           ServiceLinks links = {});
 
   /// Called once, when this process's registration has been applied. No write is proposed before that.
   void set_incarnation(uint64_t incarnation) { queues_.proposals.set_incarnation(incarnation); }
@@ -71,7 +60,7 @@ class Requests {
   /// Starts the next probe of the FreshnessTracker if it is due.
   void probe_freshness(Instant now);
   /// Decides whether this member is current. Call it after serve_reads().
-  void update_freshness(const FreshnessTracker::Facts& facts, Instant now);
+  void update_freshness(const FreshnessTracker::Facts& facts, Instant now) { freshness_.update(facts, now); }
   /// At the leader: renews the leases of another member's clients.
   void take_relayed_renewals(NodeId from, const Bytes& questions, const RequestContext& context);
 
@@ -93,7 +82,7 @@ class Requests {
     queues_.wide_writes.propose_if_due(now);
     return queues_.proposals.take(now);
   }
-  /// Sends all waiting writes, lease questions and agent reports again, because the leader has changed.
+  /// Sends all waiting writes and messages to the leader again, because it has changed.
   void leader_changed();
 
   /// Returns the id under which to request a read index for the new reads, or 0 if none is due.
@@ -107,7 +96,7 @@ class Requests {
   /// Executes reads whose read index has been applied.
   void serve_reads(StateMachine& machine, Instant now, const v2::Clock& clock, const RaftPosition& at);
   /// True if serve_reads() has left reads for its next call.
-  [[nodiscard]] bool has_ready_reads() { return queues_.reads.has_ready() || rally_.is_retry_due(); }
+  [[nodiscard]] bool has_ready_reads() { return queues_.reads.has_ready() || service_->has_ready_reads(); }
 
   /// At a follower: returns the lease questions to send to the leader. Empty if there are none.
   Bytes take_lease_questions(Instant now) {
@@ -115,8 +104,6 @@ class Requests {
   }
   /// At the leader: makes the new lease questions wait for a read index.
   void confirm_lease_questions(Instant now);
-  /// At the leader: makes the unchanged quorums of Lighthouses wait for a read index.
-  void confirm_quorums(Instant now);
 
   /// Answers the writes that were applied, and notifies watchers and parked calls.
   void applied(Effects& effects, StateMachine& machine, Instant now, const RaftPosition& at);
@@ -132,12 +119,9 @@ class Requests {
   V2Requests& v2() { return v2_; }
   V3Requests& v3() { return v3_; }
   [[nodiscard]] const V3Requests& v3() const { return v3_; }
-  RallyRequests& rally() { return rally_; }
+  CallService& service() { return *service_; }
   LeaseCoordinator& lease_coordinator() { return lease_coordinator_; }
   RenewalRelay& renewal_relay() { return relay_; }
-  AgentLiveness& agent_liveness() { return agents_; }
-  LighthouseCalls& lighthouse_calls() { return lighthouse_calls_; }
-  LighthouseLeader& lighthouse_leader() { return lighthouse_leader_; }
   Replies& replies() { return queues_.replies; }
   Proposals& proposals() { return queues_.proposals; }
   WideWrites& wide_writes() { return queues_.wide_writes; }
@@ -152,7 +136,7 @@ class Requests {
   [[nodiscard]] size_t watchers() const { return v2_.watchers(); }
 
   // Counts since the start.
-  /// Reads of a few keys, renewals without a log entry, and reads of rallypoint.v1.
+  /// Reads of a few keys, renewals without a log entry, and reads of the service.
   [[nodiscard]] uint64_t small_reads() const { return keyless_reads_ + queues_.long_reads.small_reads(); }
   [[nodiscard]] uint64_t slow_reads() const { return queues_.reads.overdue_batches(); }
   [[nodiscard]] uint64_t writes_failed() const { return writes_timed_out_; }
@@ -176,15 +160,14 @@ class Requests {
   LeaseCoordinator lease_coordinator_;  ///< at cluster version 1
   LeaseRenewals renewals_;              ///< from cluster version 2 on
   RenewalRelay relay_{self_, limits_.session, queues_.replies};
-  AgentLiveness agents_;
   V2Requests v2_;
   V3Requests v3_;
-  RallyRequests rally_;
-  LighthouseCalls lighthouse_calls_{limits_.session, queues_.replies};
-  LighthouseLeader lighthouse_leader_{queues_.proposals};
   Readiness readiness_;
   AccessGate gate_{queues_, v3_, readiness_};
   FreshnessTracker freshness_;
+  const ServiceLinks links_;
+  const std::unique_ptr<CallService> service_ =
+      layer().make_calls({self_, limits_, queues_, freshness_, links_});
   RequestChecks checks_{{queues_, gate_, v2_, v3_, readiness_, freshness_}};
   PublishedPolicy policy_;
   Interceptor interceptor_;

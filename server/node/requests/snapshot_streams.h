@@ -12,9 +12,9 @@
 #include <memory>
 #include <vector>
 
+#include "server/common/threads/snapshotter.h"
 #include "server/coordination/calls/replies.h"
 #include "server/coordination/calls/waiting_calls.h"
-#include "server/common/threads/snapshotter.h"
 #include "storage/etcd_api/rpc.pb.h"
 
 namespace rallypoint::server {

@@ -1,4 +1,5 @@
-// V2Requests: the calls of etcd's v2 keys API at this member. server/node/requests/requests.h shows their steps.
+// V2Requests: the calls of etcd's v2 keys API at this member. server/node/requests/requests.h shows their
+// steps.
 //
 // A write whose condition fails on this member's state needs no log entry. It is treated as a linearizable
 // read, and is proposed only if its condition holds at the read index.

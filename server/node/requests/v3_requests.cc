@@ -2,6 +2,7 @@
 
 #include <memory>
 
+#include "raft/base/reason.h"
 #include "server/node/requests/access_checks.h"
 #include "server/node/requests/inspect_reads.h"
 #include "server/node/requests/lease_reads.h"

@@ -4,6 +4,7 @@
 #include <optional>
 #include <utility>
 
+#include "raft/base/reason.h"
 #include "server/node/requests/write_traits.h"
 #include "server/state/command.pb.h"
 #include "server/state/space_rules.h"

@@ -2,8 +2,6 @@
 
 #include <variant>
 
-#include "server/training/state/run_demand.h"
-
 namespace rallypoint::server {
 namespace {
 
@@ -22,10 +20,8 @@ bool makes_data_grow(const V2Write& write, const StateMachine& machine) {
   return bytes > 0 && !machine.tree().would_fail(write.request);
 }
 
-/// The joins and reports of a job that exists are small, and the job would end without them.
 bool makes_data_grow(const RallyCall& call, const StateMachine& machine) {
-  const RunDemand demand = demand_of(call.kind, call.message.view(), machine.rally());
-  return demand.growth.jobs > 0 || (demand.growth.bytes > 0 && !demand.adds_history);
+  return machine.service().adds_data(call.kind, call.message.view());
 }
 
 bool makes_data_grow(const auto& /*other*/, const StateMachine& /*machine*/) {

@@ -1,6 +1,6 @@
 // Registers the rows of rendezvous/methods.h. All methods with a kind have one shape: the request is parsed and
 // validated, and the node answers with the encoded response, perhaps much later (rendezvous/part.h).
-#include "server/clients/api/cluster/services.h"
+#include "server/training/api/services.h"
 
 #include <algorithm>
 #include <memory>
@@ -9,7 +9,6 @@
 #include "rendezvous/dispatch.h"
 #include "rendezvous/store/store_request.h"
 #include "server/clients/api/key_session.h"
-#include "server/clients/api/cluster/handlers.h"
 
 namespace rallypoint::server {
 namespace {
@@ -107,33 +106,10 @@ class RallyHandler final : public RpcHandler {
   bool called_ = false;
 };
 
-/// The gate checks this much. The node checks the rights on runs and keys.
-constexpr Permission permission_for(rendezvous::Rights rights) {
-  using enum rendezvous::Rights;
-  switch (rights) {
-    case kReadRun:
-    case kWriteRun:
-    case kByRequest:
-    case kReadableRuns:
-      return Permission::kRun;
-    case kReadableKeys:
-      return Permission::kKeys;
-    case kUser:
-      return Permission::kUser;
-    case kRoot:
-      break;
-  }
-  return Permission::kRoot;
-}
-
 template <class Row>
 RpcMethod method_for(const RallySettings& settings) {
   using Request = typename Row::Request;
-  RpcMethod method(permission_for(Row::kRow.rights));
-  method.path = Row::kRow.path;
-  method.gateway_paths = {Row::kRow.gateway_path};
-  method.request = Request::descriptor();
-  method.response = Row::Response::descriptor();
+  RpcMethod method = describe_method(Row::kRow, Request::descriptor(), Row::Response::descriptor());
   if constexpr (Row::kRow.kind != rendezvous::Kind::kNone) {
     method.held = true;
     method.is_prompt = Row::kRow.answered == Answered::kAtOnce || Row::kRow.answered == Answered::kListing;
@@ -142,19 +118,17 @@ RpcMethod method_for(const RallySettings& settings) {
     method.make = [bytes_max = std::max(settings.request_bytes_max, method.message_bytes_max)](Rpc& rpc) {
       return std::make_unique<RallyHandler<Row>>(rpc, bytes_max);
     };
-  } else if constexpr (requires(Rpc& rpc) { make_handler(For<Request>(), rpc, settings); }) {
-    method.make = [settings](Rpc& rpc) { return make_handler(For<Request>(), rpc, settings); };
   } else {
-    static_assert(Row::kRow.handler == rendezvous::Handler::kInspect, "this row needs a make_handler() in handlers.h");
-    method.make = [](Rpc& rpc) { return make_inspect_handler(Request::default_instance(), rpc); };
+    static_assert(std::is_same_v<Request, v1::TokenRequest>, "this row needs a kind");
+    method.make = [tokens = settings.tokens](Rpc& rpc) { return make_run_token_handler(rpc, tokens); };
   }
   return method;
 }
 
 }  // namespace
 
-void register_rally_services(RpcTable& table, const RallySettings& settings) {
-  rendezvous::for_each_method([&]<class Row>(Row) {
+void register_training_services(RpcTable& table, const RallySettings& settings) {
+  rendezvous::for_each_row<rendezvous::kMethods>([&]<class Row>(Row) {
     if constexpr (!Row::kRow.path.empty()) table.add(method_for<Row>(settings));
   });
 }

@@ -242,8 +242,7 @@ void AgentLiveness::entered(const std::vector<AgentId>& agents, const RunBook& r
   }
 }
 
-void AgentLiveness::tick(const RunBook& runs, Proposals& proposals, Instant now, Instant /*cluster_now*/,
-                         Term term) {
+void AgentLiveness::tick(const RunBook& runs, Proposals& proposals, Instant now, Term term) {
   std::vector<NodeId> silent;
   for (const auto& [member, reporter] : reporters_)
     if (reporter.reported_at + liveness::kMemberSilent < now) silent.push_back(member);

@@ -10,7 +10,7 @@
 //  - liveness::unreported_limit_ms() if its member is gone, or after a change of the leader.
 // A promise does not extend these times: it excuses silent workers, not a silent agent.
 //
-// All times are on the leader's clock. Owned by the node loop, single-threaded; pure.
+// All times are on the leader's clock. Owned by TrainingCalls, single-threaded; pure.
 #pragma once
 
 #include <cstdint>
@@ -67,8 +67,7 @@ class AgentLiveness {
   /// Starts tracking agents that have joined a run.
   void entered(const std::vector<rendezvous::AgentId>& agents, const rendezvous::RunBook& runs, Instant now);
   /// Proposes the loss of overdue agents. The proposals take effect only in `term`.
-  void tick(const rendezvous::RunBook& runs, Proposals& proposals, Instant now, Instant cluster_now,
-            Term term);
+  void tick(const rendezvous::RunBook& runs, Proposals& proposals, Instant now, Term term);
 
   /// When the next agent is overdue.
   [[nodiscard]] Instant next_deadline() const {

@@ -6,6 +6,7 @@
 
 #include "rendezvous/job/job_status.h"
 #include "server/state/access_rules.h"
+#include "server/training/state/training_state.h"
 
 namespace rallypoint::server {
 namespace {
@@ -29,7 +30,7 @@ class JobStatusRead final : public LongRead {
     const Instant now = is_stale_ ? machine.cluster_time()
                                   : std::max({now_, machine.cluster_time(), context.clock.cluster_time});
     rendezvous::JobsView view{
-        machine.rally().jobs(), now, context.clock.wall_unix_ns / 1000, "all", nullptr, is_stale_, compat_};
+        rally_of(machine).jobs(), now, context.clock.wall_unix_ns / 1000, "all", nullptr, is_stale_, compat_};
     if (!policy.allows_everything(caller)) {
       view.rights = std::to_string(static_cast<uint64_t>(caller)) + " at " + std::to_string(policy.revision);
       view.filter = [&](std::string_view job) {

@@ -1,4 +1,5 @@
-// A call of the service JobStatus as a long read (server/node/requests/long_read.h). It runs on the node loop.
+// A call of the service JobStatus as a long read (server/node/requests/long_read.h). It runs on the node
+// loop.
 #pragma once
 
 #include <memory>

@@ -4,8 +4,10 @@
 
 #include "raft/base/known_texts.h"
 #include "raft/base/liveness.h"
-#include "server/training/calls/lighthouse_leader.h"
+#include "raft/base/reason.h"
+#include "rendezvous/methods.h"
 #include "server/state/access_rules.h"
+#include "server/training/calls/lighthouse_leader.h"
 
 namespace rallypoint::server {
 namespace {

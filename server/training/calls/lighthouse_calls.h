@@ -4,7 +4,7 @@
 // A call ends with the leader's answer, at its deadline, or when its client leaves. If the client knows other
 // members, the call also ends when no leader has acknowledged it for some seconds.
 //
-// Owned by Requests, single-threaded. The limits on open calls of the client port bound it.
+// Owned by TrainingCalls, single-threaded. The limits on open calls of the client port bound it.
 #pragma once
 
 #include <cstdint>

@@ -4,6 +4,8 @@
 
 #include "server/state/access_rules.h"
 #include "server/state/command.pb.h"
+#include "server/training/state/run_quotas.h"
+#include "server/training/state/training_state.h"
 
 namespace rallypoint::server {
 namespace {
@@ -188,7 +190,7 @@ void LighthouseLeader::pass_on(const std::string& job, Served& served, const v1:
       return;
     replica_ids.push_back(member.replica_id());
   }
-  const int64_t id = machine.rally().lighthouses().unchanged_id(job, replica_ids);
+  const int64_t id = rally_of(machine).lighthouses().unchanged_id(job, replica_ids);
   if (id == 0 || id != quorum.quorum_id()) return;
   std::set<Asker> askers;
   for (const std::string& replica_id : replica_ids)
@@ -219,7 +221,7 @@ Result<LighthouseLeader::Served*> LighthouseLeader::open(const std::string& job,
                                       " MB; stop other jobs, or send less data with each quorum");
   // A team with a quota leaves room for the others. Its own running jobs are refused last.
   if (const size_t share = kBytesSoftMax / 4 * (is_training ? 3 : 2); bytes_ > share)
-    RALLY_RETURN_IF_ERROR(check_lighthouse_share(machine.quotas().of_run(job), served_, share));
+    RALLY_RETURN_IF_ERROR(check_lighthouse_share(quota_of_run(machine.quotas(), job), served_, share));
   if (it == served_.end()) {
     it = served_.try_emplace(job).first;
     resume(job, it->second.lighthouse, machine);
@@ -230,7 +232,7 @@ Result<LighthouseLeader::Served*> LighthouseLeader::open(const std::string& job,
 
 void LighthouseLeader::resume(const std::string& job, rendezvous::Lighthouse& lighthouse,
                               const StateMachine& machine) const {
-  const v1::QuorumRecord* last = machine.rally().lighthouses().find(job);
+  const v1::QuorumRecord* last = rally_of(machine).lighthouses().find(job);
   if (last == nullptr) return;
   const Duration timeout = Duration::millis(static_cast<int64_t>(last->heartbeat_timeout_ms()));
   lighthouse.resume({last->replica_ids().begin(), last->replica_ids().end()},
@@ -307,7 +309,7 @@ void LighthouseLeader::begin(const std::string& job, Served& served, const State
   served.has_formed = true;
   for (const std::string& replica_id : formed.quorum.replica_ids)
     if (auto entry = served.askers.extract(replica_id)) served.formed_askers.merge(entry.mapped());
-  const int64_t id = machine.rally().lighthouses().unchanged_id(job, formed.quorum.replica_ids);
+  const int64_t id = rally_of(machine).lighthouses().unchanged_id(job, formed.quorum.replica_ids);
   if (id != 0 && id >= formed.quorum.seen_quorum_id && !formed.quorum.has_commit_failures) {
     formed.quorum.response.set_quorum_id(id);
     formed.confirmation = need_confirmation();
@@ -336,7 +338,7 @@ bool LighthouseLeader::try_finish(const std::string& job, Served& served, const 
                                   Instant now) {
   Formed& formed = *served.formed;
   if (formed.serial != 0) {
-    const rendezvous::LighthouseBook& book = machine.rally().lighthouses();
+    const rendezvous::LighthouseBook& book = rally_of(machine).lighthouses();
     const v1::QuorumRecord* record = book.find(job);
     const bool is_applied =
         record != nullptr && record->term() == term_.value() && record->serial() == formed.serial;
@@ -365,7 +367,7 @@ void LighthouseLeader::answer_quorum(Served& served, const v1::QuorumResponse& q
 void LighthouseLeader::answer_inquiries(const StateMachine& machine, Instant now) {
   std::erase_if(inquiries_, [&](const Inquiry& inquiry) {
     if (confirmed_ < inquiry.confirmation) return false;
-    const v1::QuorumRecord* last = machine.rally().lighthouses().find(inquiry.job);
+    const v1::QuorumRecord* last = rally_of(machine).lighthouses().find(inquiry.job);
     const auto served = served_.find(inquiry.job);
     if (last == nullptr && served == served_.end()) {
       answer_one(inquiry.asker, Status::not_found("no replica group has used the Lighthouse " + inquiry.job));

@@ -10,7 +10,7 @@
 // If its predecessor has answered only some calls of a quorum, it gets that quorum back with a heartbeat and
 // answers the others (HeartbeatResponse.open_calls).
 //
-// Owned by Requests, single-threaded. Time is a parameter.
+// Owned by TrainingCalls, single-threaded. Time is a parameter.
 #pragma once
 
 #include <cstdint>

@@ -3,16 +3,19 @@
 #include <algorithm>
 
 #include "raft/base/liveness.h"
+#include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
 #include "rendezvous/dispatch.h"
 #include "rendezvous/store/store_reads.h"
 #include "server/node/requests/access_checks.h"
-#include "server/training/calls/job_status_read.h"
 #include "server/node/requests/write_traits.h"
 #include "server/state/access_rules.h"
 #include "server/state/command.pb.h"
 #include "server/state/limit_list.h"
+#include "server/training/calls/job_status_read.h"
+#include "server/training/calls/listing_read.h"
+#include "server/training/state/training_state.h"
 
 namespace rallypoint::server {
 
@@ -54,12 +57,12 @@ Answer ask_as_caller(const RallyCall& call, const StateMachine& machine) {
     return machine.auth().policy().check_run(call.call.caller, auth::Access::kRead, run).is_ok();
   };
   if (call.kind == rendezvous::Kind::kListStores)
-    return machine.rally().list_stores(call.message.view(), may_read);
-  if (call.kind != rendezvous::Kind::kListJobs) return machine.rally().ask(call.kind, call.message.view());
+    return rally_of(machine).list_stores(call.message.view(), may_read);
+  if (call.kind != rendezvous::Kind::kListJobs) return rally_of(machine).ask(call.kind, call.message.view());
   v1::ListJobsRequest request;
   if (!request.ParseFromString(call.message.to_string()))
     return Answer::failed(Status::invalid_argument("malformed request"));
-  return machine.rally().jobs().list(request, may_read);
+  return rally_of(machine).jobs().list(request, may_read);
 }
 
 /// The call's request, or an empty one if it is of another kind.
@@ -109,6 +112,19 @@ bool is_uncertain_pop(const RallyCall& call, bool is_answer_lost) {
          !RALLY_SERVER_BUG(kRepeatedPopOnlyReads);
 }
 
+WriteTraits traits_of(const RallyCall& write) {
+  const bool is_urgent = rendezvous::method_of(write.kind).handler == rendezvous::Handler::kRuns;
+  return {.priority = priority_of(write.call, is_urgent), .is_retried = true, .ordered_stream = write.port};
+}
+
+/// A worker may exit right after a set, which has no reply. But a pop without a caller would lose an item.
+bool outlasts_its_call(const RallyCall& write) {
+  v1::StoreRequest request;
+  return write.kind == rendezvous::Kind::kStoreCall &&
+         request.ParseFromArray(write.message.data(), static_cast<int>(write.message.size())) &&
+         request.operation() != v1::STORE_QUEUE_POP;
+}
+
 bool allows_stale_answer(const RallyCall& call) {
   bool is_allowed = false;
   rendezvous::for_each_method([&]<class Row>(Row) {
@@ -147,7 +163,8 @@ void RallyRequests::admit(RallyCall&& request, const RequestContext& context) {
   if (open.request.logged && check_version(open.request, context.machine).is_ok())
     return propose(open, context);
   set_state(open, State::kConfirming);
-  queues_.reads.add({{}, WaitingRead::RallyCallId{open.id}, step_deadline(open, now)}, open.request.patient);
+  queues_.reads.add({{}, WaitingRead::ServiceRead{open.id, /*is_of_client=*/true}, step_deadline(open, now)},
+                    open.request.patient);
 }
 
 void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
@@ -188,7 +205,7 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken && !open.exceeds_pool;
   if (may_pause && !store_replies_.has_room(request.call) && may_have_large_answer(request))
     return pause(open);
-  if (store_replies_.add_long_list(request, machine.rally().store(), context.now, context.at))
+  if (store_replies_.add_long_list(request, rally_of(machine).store(), context.now, context.at))
     return close(open, context.now, AgentLiveness::End::kAnswered);
   Answer answer = request.kind == rendezvous::Kind::kListQuotas
                       ? list_quotas(machine, request.call.caller, settings_.quota_bytes)
@@ -215,7 +232,7 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
   OpenListing evaluate = [request = open.request](const ReadContext& then) -> Result<rendezvous::Listing> {
     RALLY_RETURN_IF_ERROR(check_rally_access(request, then.machine));
     if (request.kind == rendezvous::Kind::kListParams || request.kind == rendezvous::Kind::kWorkers)
-      return then.machine.rally().jobs().list_rows(request.kind, request.message.view());
+      return rally_of(then.machine).jobs().list_rows(request.kind, request.message.view());
     Answer answer = ask_as_caller(request, then.machine);
     if (answer.what != Answer::What::kDone)
       return Status::unavailable("the state changed while the call waited for memory; try again");
@@ -225,7 +242,7 @@ void RallyRequests::move_to_long_reads(OpenCall& open, const RequestContext& con
   auto read = rendezvous::method_of(open.request.kind).handler == rendezvous::Handler::kJobStatus
                   ? make_job_status_read(open.request, cluster_now(context.machine, context.now), job_scans_,
                                          is_stale, settings_.compat)
-                  : make_long_read(std::move(evaluate));
+                  : std::make_unique<ListingRead>(std::move(evaluate));
   queues_.long_reads.add(open.request.call, std::move(read), context.at);
   close(open, context.now, AgentLiveness::End::kAnswered);
 }
@@ -303,10 +320,10 @@ Instant RallyRequests::cluster_now(const StateMachine& machine, Instant now) con
 void RallyRequests::entries_applied(const Effects& effects, const RequestContext& context) {
   note_cluster_time(context);
   // The entries up to the registration of this process are from before its start.
-  const rendezvous::RecentJobEvents& events = context.machine.rally().jobs().recent_events();
+  const rendezvous::RecentJobEvents& events = rally_of(context.machine).jobs().recent_events();
   if (!std::exchange(was_registered_, queues_.proposals.incarnation() != 0)) job_log_.skip(events);
   job_log_.write(events, context.now);
-  store_replies_.notice_revocations(context.machine.rally().store(), context.now);
+  store_replies_.notice_revocations(rally_of(context.machine).store(), context.now);
   // A downgrade changes rows without naming them.
   if (context.machine.cluster_version() < applied_version_) return state_replaced(context);
   applied_version_ = context.machine.cluster_version();
@@ -358,7 +375,7 @@ void RallyRequests::end_turn() {
 
 void RallyRequests::state_replaced(const RequestContext& context) {
   note_cluster_time(context);
-  job_log_.skip(context.machine.rally().jobs().recent_events());
+  job_log_.skip(rally_of(context.machine).jobs().recent_events());
   job_scans_.clear();
   store_replies_.store_replaced();
   applied_version_ = context.machine.cluster_version();
@@ -381,7 +398,7 @@ void RallyRequests::policy_changed(const PolicyChange& change, const RequestCont
 void RallyRequests::reply(OpenCall& open, Answer answer, const RequestContext& context) {
   const RallyCall& request = open.request;
   if (request.kind == rendezvous::Kind::kStoreCall && !RALLY_SERVER_BUG(kCacheLeaseIgnored)) {
-    store_replies_.notice_revocations(context.machine.rally().store(), context.now);
+    store_replies_.notice_revocations(rally_of(context.machine).store(), context.now);
     store_replies_.add(request, std::move(answer), context.now, context.at);
   } else if (answer.status.is_ok()) {
     queues_.replies.add(request.call,
@@ -478,7 +495,7 @@ WriteKey RallyRequests::write_key(const OpenCall& open, Instant now) {
 
 Duration RallyRequests::leaderless_limit(const OpenCall& open, const StateMachine& machine) {
   const auto agent = rendezvous::AgentId::of_key(open.agent);
-  const rendezvous::Run* run = agent ? machine.rally().runs().find(agent->run) : nullptr;
+  const rendezvous::Run* run = agent ? rally_of(machine).runs().find(agent->run) : nullptr;
   if (run == nullptr) return liveness::kLeaderlessMin;
   const auto known = run->nodes().find(agent->node);
   const auto timeouts =

@@ -11,7 +11,7 @@
 // A call stays at this member when the leader changes. It ends with its answer, at its deadline, or when its
 // client leaves. An agent counts as alive while it has an open call (server/training/calls/agent_liveness.h).
 //
-// Owned by Requests, single-threaded.
+// Owned by TrainingCalls, single-threaded.
 #pragma once
 
 #include <cstdint>
@@ -23,9 +23,9 @@
 #include <vector>
 
 #include "rendezvous/job/job_scans.h"
+#include "server/node/requests/request_queues.h"
 #include "server/training/calls/agent_liveness.h"
 #include "server/training/calls/job_log.h"
-#include "server/node/requests/request_queues.h"
 #include "server/training/calls/store_replies.h"
 
 namespace rallypoint::server {

@@ -1,5 +1,5 @@
-// STORE_LIST of a large worker store as a long read (server/node/requests/long_read.h). Its keys are fixed when it
-// is made, in the step that has checked the caller's permission. It runs on the node loop.
+// STORE_LIST of a large worker store as a long read (server/node/requests/long_read.h). Its keys are fixed
+// when it is made, in the step that has checked the caller's permission. It runs on the node loop.
 #pragma once
 
 #include <memory>

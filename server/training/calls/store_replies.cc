@@ -47,7 +47,8 @@ void StoreReplies::add(const RallyCall& call, rendezvous::Answer answer, Instant
   if (answer.status.code() == Code::kResourceExhausted &&
       (!warned_at_ || now - *warned_at_ >= kFullStoreWarningInterval)) {
     warned_at_ = now;
-    log_warning("the worker store refused a request", {{"why", tcpstore::explain_refusal(answer.status)}});
+    log_warning("the worker store refused a request",
+                {{"why", rallypoint::tcpstore::explain_refusal(answer.status)}});
   }
   const size_t bytes = answer.response.size();
   count(call.call, bytes);
@@ -92,7 +93,7 @@ StoreReplies::Delay* StoreReplies::find_delay(const RallyCall& call) {
 void StoreReplies::expire(Instant now, const RaftPosition& at) {
   last_response_ = {};
   for (Delay& delay : delays_)
-    if (!delay.until && delay.noticed < now) delay.until = now + tcpstore::kRevocationDelay;
+    if (!delay.until && delay.noticed < now) delay.until = now + rallypoint::tcpstore::kRevocationDelay;
   while (!delays_.empty() && delays_.front().until && *delays_.front().until <= now) {
     for (auto& [call, answer, charge] : delays_.front().replies) send(call, std::move(answer), at);
     for (auto& [call, read] : delays_.front().lists)

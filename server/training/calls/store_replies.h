@@ -17,8 +17,8 @@
 #include <vector>
 
 #include "rendezvous/store/worker_store.h"
-#include "server/coordination/calls/replies.h"
 #include "server/common/protocol/api.h"
+#include "server/coordination/calls/replies.h"
 #include "server/node/requests/long_reads.h"
 
 namespace rallypoint::server {

@@ -8,6 +8,7 @@
 #include "rendezvous/series.pb.h"
 #include "server/node/limit_metrics.h"
 #include "server/training/monitoring/job_metrics.h"
+#include "server/training/state/training_state.h"
 
 namespace rallypoint::server {
 namespace {
@@ -44,10 +45,10 @@ struct Monitor::Candidate {
   int64_t created_us;
 };
 
-void Monitor::sample(const ClusterView& view, const rendezvous::JobBook* jobs, Instant cluster_time) {
+void Monitor::sample(const ClusterView& view, const RequestContext& context, bool is_current) {
   const std::unique_lock lock(mutex_, std::try_to_lock);
   if (!lock.owns_lock()) return;
-  const Instant now = clock_.monotonic();
+  const Instant now = clock_->monotonic();
   next_sample_ = Instant{now.us - now.us % kSampleInterval.us} + kSampleInterval;
   member_id_ = view.member_id;
   quota_bytes_ = static_cast<uint64_t>(view.quota_bytes);
@@ -58,8 +59,12 @@ void Monitor::sample(const ClusterView& view, const rendezvous::JobBook* jobs, I
                     .syncs = view.wal_syncs,
                     .live_bytes = view.store.newest_bytes,
                     .old_bytes = view.db_bytes_in_use - view.store.newest_bytes});
-  limits_ = jobs == nullptr ? nullptr : view.limits;
-  census_ = jobs == nullptr ? nullptr : std::make_shared<JobCensus>(sample_jobs(*jobs, now, cluster_time));
+  limits_ = is_current ? view.limits : nullptr;
+  const Instant cluster_time = cluster_now_(context.machine, context.now);
+  census_ =
+      is_current
+          ? std::make_shared<JobCensus>(sample_jobs(rally_of(context.machine).jobs(), now, cluster_time))
+          : nullptr;
 }
 
 JobCensus Monitor::sample_jobs(const rendezvous::JobBook& jobs, Instant now, Instant cluster_time) {
@@ -142,7 +147,7 @@ Result<Bytes> Monitor::read_series(const auth::Policy& policy, auth::Caller call
   {
     const std::lock_guard lock(mutex_);
     RALLY_RETURN_IF_ERROR(
-        series_.read(parsed, clock_.monotonic(), clock_.wall_unix_ns() / 1000, may_read, response));
+        series_.read(parsed, clock_->monotonic(), clock_->wall_unix_ns() / 1000, may_read, response));
     response.set_member_id(member_id_);
     response.set_member_start_wall_us(start_wall_us_);
     if (parsed.member()) response.mutable_member()->set_quota_bytes(quota_bytes_);
@@ -150,7 +155,7 @@ Result<Bytes> Monitor::read_series(const auth::Policy& policy, auth::Caller call
   return Bytes(response.SerializeAsString());
 }
 
-void Monitor::append_job_metrics(std::string& out, const auth::Policy& policy, auth::Caller caller) const {
+void Monitor::append_metrics(std::string& out, const auth::Policy& policy, auth::Caller caller) const {
   std::shared_ptr<const JobCensus> census;
   std::shared_ptr<const std::vector<LimitUse>> limits;
   {

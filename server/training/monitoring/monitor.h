@@ -3,7 +3,7 @@
 // A member that is catching up or has no leader samples no jobs. Its state may be old, so that jobs would
 // seem to hang, and it may not know yet who may read them.
 //
-// Owned by the node loop. Any thread may call the const methods, and the loop never waits for one of them.
+// Owned by TrainingCalls. Any thread may call the const methods, and the loop never waits for one of them.
 #pragma once
 
 #include <functional>
@@ -14,9 +14,8 @@
 #include <string_view>
 #include <vector>
 
+#include "server/node/requests/call_service.h"
 #include "server/training/monitoring/series_store.h"
-#include "server/common/protocol/api.h"
-#include "server/common/system/clock.h"
 
 namespace rallypoint::rendezvous {
 class JobBook;
@@ -26,7 +25,7 @@ namespace rallypoint::server {
 
 struct JobCensus;
 
-class Monitor {
+class Monitor final : public ServiceMonitor {
  public:
   /// Further jobs have no series until one of these ends or has less trouble than they. Queued jobs never
   /// have any.
@@ -34,17 +33,17 @@ class Monitor {
   /// The search for jobs that have begun visits so many in one sample, and continues in the next.
   static constexpr size_t kSearchedJobsMax = 2000;
 
+  using ClusterTime = std::function<Instant(const StateMachine& machine, Instant now)>;
   /// `clock` must outlive the monitor.
-  explicit Monitor(const Clock& clock) : clock_(clock) {}
+  Monitor(const Clock* clock, ClusterTime cluster_now)
+      : clock_(clock), cluster_now_(std::move(cluster_now)) {}
 
-  [[nodiscard]] bool is_due(Instant now) const { return next_sample_ <= now; }
-  /// `jobs` is null if the member's state may be old. It stays due if a reader holds the lock.
-  void sample(const ClusterView& view, const rendezvous::JobBook* jobs, Instant cluster_time);
-
-  /// See Backend for these two.
+  [[nodiscard]] bool is_due(Instant now) const override { return next_sample_ <= now; }
+  /// It stays due if a reader holds the lock.
+  void sample(const ClusterView& view, const RequestContext& context, bool is_current) override;
   [[nodiscard]] Result<Bytes> read_series(const auth::Policy& policy, auth::Caller caller,
-                                          std::string_view request) const;
-  void append_job_metrics(std::string& out, const auth::Policy& policy, auth::Caller caller) const;
+                                          std::string_view request) const override;
+  void append_metrics(std::string& out, const auth::Policy& policy, auth::Caller caller) const override;
 
  private:
   struct Candidate;
@@ -52,7 +51,8 @@ class Monitor {
   std::vector<Candidate> choose_jobs(const rendezvous::JobBook& jobs, size_t begun, Instant cluster_time);
   [[nodiscard]] JobCensus sample_jobs(const rendezvous::JobBook& jobs, Instant now, Instant cluster_time);
 
-  const Clock& clock_;
+  const Clock* const clock_;
+  const ClusterTime cluster_now_;
   Instant next_sample_;
   std::set<std::string, std::less<>> followed_;  ///< the jobs of the last sample
   std::string searched_until_;

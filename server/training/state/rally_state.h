@@ -1,7 +1,7 @@
 // RallyState: the part of the replicated state behind rallypoint.v1: a list of parts (rendezvous/part.h),
 // each with its hundred of kinds. What one part decides and another must know is passed on here.
 //
-// Owned by the state machine; pure.
+// Owned by TrainingState; pure.
 #pragma once
 
 #include <array>

@@ -1,11 +1,12 @@
-// WriteCosts: the writes of rallypoint.v1. write_cost.h has the four parts of an estimate.
+#include "server/training/state/run_write_costs.h"
+
 #include <algorithm>
 
 #include "rendezvous/dispatch.h"
 #include "rendezvous/store/store_request.h"
-#include "server/state/write_cost.h"
 #include "server/state/access_rules.h"
 #include "server/training/state/run_demand.h"
+#include "server/training/state/training_state.h"
 
 namespace rallypoint::server {
 namespace {
@@ -76,32 +77,29 @@ WriteCost rare_cost(uint64_t bytes) {
 
 }  // namespace
 
-WriteCost WriteCosts::of_rally(rendezvous::Kind kind, std::string_view request,
-                               std::string_view idempotency_key, const PaidRows& paid) const {
-  return of_rally_write(kind, request, {.text = idempotency_key}, paid);
-}
-
-WriteCost WriteCosts::of_rally_write(rendezvous::Kind kind, std::string_view request, const WriteKey& key,
-                                     const PaidRows& paid) const {
+WriteCost RunWriteCosts::of(const ServiceWrite& write) const {
+  const auto& [kind, request, key, paid, is_of_member] = write;
   WriteCost cost = kind == rendezvous::Kind::kStoreCall  ? of_store_call(request, key, paid)
                    : kind == rendezvous::Kind::kSetDrain ? of_drain(request, key)
                                                          : of_run_call(kind, request, key, paid);
+  // A member's own writes report lost agents. Its store calls come from the clients of a TCPStore port.
+  cost.is_never_refused = is_of_member && kind != rendezvous::Kind::kStoreCall;
   if (cost.adds_rows || request.size() > kDeletingCallBytesMax) return cost += {.adds_rows = true};
-  const RunDemand demand = demand_of(kind, request, machine_.rally());
+  const RunDemand demand = demand_of(kind, request, rally_of(machine_));
   cost.adds_rows = demand.adds_history || demand.growth.bytes > 0;
   return cost;
 }
 
 // ---- Runs and jobs
 
-WriteCost WriteCosts::of_run_call(rendezvous::Kind kind, std::string_view request, const WriteKey& key,
-                                  const PaidRows& paid) const {
+WriteCost RunWriteCosts::of_run_call(rendezvous::Kind kind, std::string_view request, const WriteKey& key,
+                                     const PaidRows& paid) const {
   const std::string run = run_named_by(request);
   const bool is_for_run = rendezvous::method_of(kind).handler == rendezvous::Handler::kRuns;
   const bool may_change_state = is_for_run || kind == rendezvous::Kind::kMoveJob;
   // The rows of its events repeat the name of the run.
   WriteCost cost{.bytes = kCallRowsBytes + 3 * request.size() + kRunCallCopies * run.size()};
-  cost.unapplied.push_back({{Subject::kRun, run}, kRowBytes + request.size()});
+  cost.unapplied.push_back({subject(Rows::kRun, run), kRowBytes + request.size()});
   if (may_change_state) cost += rare_cost(kRunCallCopies * request.size());
   cost += rare_cost(kMainRowWrites * main_row_bytes(run));
   if (may_change_state) {
@@ -118,34 +116,36 @@ WriteCost WriteCosts::of_run_call(rendezvous::Kind kind, std::string_view reques
   return cost;
 }
 
-WriteCost WriteCosts::of_drain(std::string_view request, const WriteKey& key) const {
+WriteCost RunWriteCosts::of_drain(std::string_view request, const WriteKey& key) const {
   const auto drain = parsed_or_empty<v1::SetDrainRequest>(request);
   const rendezvous::DrainNames nodes(drain.nodes().begin(), drain.nodes().end());
   // Each name is in the log, in a tombstone, and in the key and the value of a row.
   WriteCost cost{.bytes = kCallRowsBytes + 4 * request.size() +
                           static_cast<uint64_t>(drain.nodes_size()) * (kRowBytes + drain.reason().size())};
-  const rendezvous::RunBook& runs = machine_.rally().runs();
+  const rendezvous::RunBook& runs = rally_of(machine_).runs();
   std::set<std::string_view> used;
   for (const std::string_view run : runs.open_runs())
-    if (unapplied(Subject::kRun, run).writes != 0 || runs.find(run)->preview_drain(nodes, used))
+    if (unapplied(Rows::kRun, run).writes != 0 || runs.find(run)->preview_drain(nodes, used))
       cost += rare_cost(kMainRowWrites * main_row_bytes(run) + transition_bytes(run));
   add_kept_answer(key, request.size(), cost);
   return cost;
 }
 
-uint64_t WriteCosts::main_row_bytes(std::string_view run) const {
-  uint64_t bytes = kCallRowsBytes + 2 * unapplied(Subject::kRun, run).bytes_max;
-  if (const rendezvous::Run* found = machine_.rally().runs().find(run)) bytes += found->row().ByteSizeLong();
-  if (const rendezvous::Job* job = machine_.rally().jobs().find(run)) bytes += job->row().ByteSizeLong();
+uint64_t RunWriteCosts::main_row_bytes(std::string_view run) const {
+  uint64_t bytes = kCallRowsBytes + 2 * unapplied(Rows::kRun, run).bytes_max;
+  if (const rendezvous::Run* found = rally_of(machine_).runs().find(run))
+    bytes += found->row().ByteSizeLong();
+  if (const rendezvous::Job* job = rally_of(machine_).jobs().find(run)) bytes += job->row().ByteSizeLong();
   return bytes;
 }
 
 /// A new round has each node in its row, in its seat, and as rank 0 or in the job's record. The end of a
 /// round marks the job's workers as finished, and deletes its barriers.
-uint64_t WriteCosts::transition_bytes(std::string_view run) const {
-  uint64_t bytes = 3 * unapplied(Subject::kRun, run).bytes + store_end_bytes(run);
-  if (const rendezvous::Run* found = machine_.rally().runs().find(run)) bytes += 3 * stored_run_bytes(*found);
-  const rendezvous::Job* job = machine_.rally().jobs().find(run);
+uint64_t RunWriteCosts::transition_bytes(std::string_view run) const {
+  uint64_t bytes = 3 * unapplied(Rows::kRun, run).bytes + store_end_bytes(run);
+  if (const rendezvous::Run* found = rally_of(machine_).runs().find(run))
+    bytes += 3 * stored_run_bytes(*found);
+  const rendezvous::Job* job = rally_of(machine_).jobs().find(run);
   if (job == nullptr) return bytes;
   for (const auto& [rank, worker] : job->workers_by_rank())
     bytes += kRowBytes + 2 * run.size() + worker->node().size() + worker->data().size();
@@ -155,24 +155,24 @@ uint64_t WriteCosts::transition_bytes(std::string_view run) const {
 // ---- Worker stores
 
 /// Each key is marked as a leftover, or loses its marks and is deleted.
-uint64_t WriteCosts::store_end_bytes(std::string_view run) const {
-  const rendezvous::StoreTable* table = machine_.rally().store().find_table(run, 0);
+uint64_t RunWriteCosts::store_end_bytes(std::string_view run) const {
+  const rendezvous::StoreTable* table = rally_of(machine_).store().find_table(run, 0);
   if (table == nullptr) return 0;
   const rendezvous::StoreSize ending = table->ending_singly();
   return 4 * (ending.entries * store_row_bytes(run) + ending.bytes) + store_clear_bytes(run, *table);
 }
 
-WriteCost WriteCosts::of_store_call(std::string_view request, const WriteKey& key,
-                                    const PaidRows& paid) const {
+WriteCost RunWriteCosts::of_store_call(std::string_view request, const WriteKey& key,
+                                       const PaidRows& paid) const {
   const auto call = parsed_or_empty<v1::StoreRequest>(request);
-  const rendezvous::WorkerStore& store = machine_.rally().store();
+  const rendezvous::WorkerStore& store = rally_of(machine_).store();
   const rendezvous::StoreTable* table = store.find_table(call.run(), call.attempt());
   WriteCost cost{.bytes = 3 * (kRowBytes + request.size()) + kRowsPerStoreKey * store_row_bytes(call.run()) +
                           store_name_bytes(call, table)};
-  cost.unapplied.push_back({{Subject::kStore, call.run()}, request.size()});
+  cost.unapplied.push_back({subject(Rows::kStore, call.run()), request.size()});
   if (call.operation() == v1::STORE_APPEND && !call.keys().empty()) {
     cost.rewritten_rows = 's' + call.run() + '\0' + std::to_string(call.attempt()) + '\0' + call.keys(0);
-    cost.unapplied.push_back({{Subject::kAppends, call.run()}, request.size()});
+    cost.unapplied.push_back({subject(Rows::kAppends, call.run()), request.size()});
     uint64_t old_bytes = later_value_bytes(call, call.keys(0));
     if (machine_.cluster_version() >= since::kIncrementalStores)
       old_bytes = std::min<uint64_t>(old_bytes, rendezvous::StoreKeys::kBlockBytes);
@@ -183,9 +183,9 @@ WriteCost WriteCosts::of_store_call(std::string_view request, const WriteKey& ke
   // The keys end with the last client of a port.
   if (rendezvous::is_port_operation(call.operation())) cost += rare_cost(store_end_bytes(call.run()));
   // A write extends the time of a queued job.
-  const rendezvous::Job* job = machine_.rally().jobs().find(call.run());
+  const rendezvous::Job* job = rally_of(machine_).jobs().find(call.run());
   if (call.attempt() == 0 &&
-      (job != nullptr ? job->queue_deadline() != 0 : unapplied(Subject::kRun, call.run()).writes != 0))
+      (job != nullptr ? job->queue_deadline() != 0 : unapplied(Rows::kRun, call.run()).writes != 0))
     cost += rare_cost(main_row_bytes(call.run()));
   // It deletes as many dead keys of any store as it may add (WorkerStore::apply).
   if (const rendezvous::StoreSize added{static_cast<size_t>(call.values_size()), request.size()};
@@ -203,16 +203,16 @@ WriteCost WriteCosts::of_store_call(std::string_view request, const WriteKey& ke
 }
 
 /// The largest value that the key can have after the unapplied writes.
-uint64_t WriteCosts::later_value_bytes(const v1::StoreRequest& call, std::string_view key) const {
-  const rendezvous::StoreTable* table = machine_.rally().store().find_table(call.run(), call.attempt());
-  return std::max(store_value_bytes(table, key), unapplied(Subject::kStore, call.run()).bytes_max) +
-         unapplied(Subject::kAppends, call.run()).bytes;
+uint64_t RunWriteCosts::later_value_bytes(const v1::StoreRequest& call, std::string_view key) const {
+  const rendezvous::StoreTable* table = rally_of(machine_).store().find_table(call.run(), call.attempt());
+  return std::max(store_value_bytes(table, key), unapplied(Rows::kStore, call.run()).bytes_max) +
+         unapplied(Rows::kAppends, call.run()).bytes;
 }
 
 /// The stored names and values that the answer may have.
-uint64_t WriteCosts::store_answer_bytes(const v1::StoreRequest& call) const {
-  const rendezvous::StoreTable* table = machine_.rally().store().find_table(call.run(), call.attempt());
-  const UnappliedWrites::Total earlier = unapplied(Subject::kStore, call.run());
+uint64_t RunWriteCosts::store_answer_bytes(const v1::StoreRequest& call) const {
+  const rendezvous::StoreTable* table = rally_of(machine_).store().find_table(call.run(), call.attempt());
+  const UnappliedWrites::Total earlier = unapplied(Rows::kStore, call.run());
   if (call.operation() == v1::STORE_QUEUE_POP && !call.keys().empty()) {
     // Each unapplied call may be a pop, or may push the item that this one takes.
     const size_t stored_bytes =

@@ -1,4 +1,5 @@
 // When a channel leaves its member, and which calls follow it.
+#include "raft/base/reason.h"
 #include "tests/client/support/channel_fixture.h"
 
 namespace rallypoint::client {

@@ -6,6 +6,8 @@
 
 #include <functional>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::client {
 namespace {
 

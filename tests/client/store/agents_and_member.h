@@ -6,6 +6,7 @@
 #include <optional>
 
 #include "client/store/store_caller.h"
+#include "rendezvous/methods.h"
 #include "server/clients/client_port/http_server.h"
 #include "server/clients/rpc/net_loop.h"
 #include "tests/support/node_loop_support.h"

@@ -15,7 +15,8 @@ pytestmark = pytest.mark.skipif(is_etcd(find_binary()), reason="etcd has no rall
 
 
 def test_each_rpc_of_the_table_has_a_row() -> None:
-    declared = set(re.findall(r'"/rallypoint\.v1\.(\w+/\w+)"', (REPOSITORY / "rendezvous/methods.h").read_text()))
+    tables = "".join(path.read_text() for path in (REPOSITORY / "rendezvous").glob("*methods.h"))
+    declared = set(re.findall(r'"/rallypoint\.v1\.(\w+/\w+)"', tables))
     measured = {row.split()[0] for scene in SCENES for row in select_rows(scene, [])}
     assert "Rendezvous/Join" in declared
     assert not declared - measured, "add a step to a scene in tests/bench/turns"

@@ -3,6 +3,8 @@
 
 #include <gtest/gtest.h>
 
+#include "raft/base/reason.h"
+
 namespace rallypoint::known_texts {
 namespace {
 

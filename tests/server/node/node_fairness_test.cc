@@ -9,6 +9,7 @@
 #include "rendezvous/store.pb.h"
 #include "server/common/protocol/v2_json.h"
 #include "server/node/requests/step_pause.h"
+#include "server/training/calls/store_replies.h"
 #include "tests/support/node_loop_support.h"
 
 namespace rallypoint::server {

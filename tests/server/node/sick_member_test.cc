@@ -1,6 +1,8 @@
 // One follower of three is alive, but does not apply the log in time.
 #include <gmock/gmock.h>
 
+#include "raft/base/reason.h"
+#include "rendezvous/methods.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "tests/storage/auth/auth_changes.h"
 #include "tests/support/node_loop_support.h"

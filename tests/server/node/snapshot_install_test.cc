@@ -3,10 +3,10 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-#include "server/lifecycle/directory/bootstrap.h"
 #include "server/common/threads/log_loop.h"
 #include "server/common/threads/snapshot_point.h"
 #include "server/common/threads/snapshotter.h"
+#include "server/lifecycle/directory/bootstrap.h"
 #include "tests/server/state/support.h"
 #include "tests/sim/node/disk.h"
 #include "tests/storage/wal/wal_support.h"

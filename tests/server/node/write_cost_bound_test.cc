@@ -7,6 +7,7 @@
 #include "raft/base/random.h"
 #include "rendezvous/dispatch.h"
 #include "server/state/write_cost.h"
+#include "server/training/state/training_state.h"
 #include "storage/auth/auth_command.pb.h"
 #include "tests/server/state/support.h"
 #include "tests/storage/auth/auth_changes.h"
@@ -269,7 +270,7 @@ class RandomWrites {
   static constexpr size_t kNodeBytesMax = 256, kNameBytesMax = 4000;
 
   [[nodiscard]] variations::Facts facts() const {
-    const rendezvous::Run* run = machine_.rally().runs().find(run_);
+    const rendezvous::Run* run = rally_of(machine_).runs().find(run_);
     if (run == nullptr) return {};
     return {.round = run->row().last_round(), .attempt = run->row().attempt(), .inquiry = 1};
   }
@@ -520,7 +521,7 @@ TEST(WriteCostBound, ARenewalTakesOneShortRow) {
 }
 
 TEST(UnappliedWrites, AWriteCountsUntilItIsAppliedOrLeavesTheLog) {
-  const UnappliedBytes::Subject subject{UnappliedBytes::Kind::kRun, "job"};
+  const UnappliedBytes::Subject subject{UnappliedBytes::Kind::kService, "job"};
   UnappliedWrites writes;
   for (const uint64_t index : {1, 2, 3}) {
     writes.add({{subject, 100 / index}});
@@ -528,7 +529,7 @@ TEST(UnappliedWrites, AWriteCountsUntilItIsAppliedOrLeavesTheLog) {
   }
   writes.add({{subject, 1000}});
   EXPECT_EQ(writes.of(subject).bytes, 1183U);
-  EXPECT_EQ(writes.of({UnappliedBytes::Kind::kRun, "other"}).writes, 0U);
+  EXPECT_EQ(writes.of({UnappliedBytes::Kind::kService, "other"}).writes, 0U);
   writes.forget_unlogged();
   writes.forget_from(Index(3));
   writes.forget_applied(Index(1));

@@ -1,6 +1,7 @@
 // The estimates are compared with the rows that the state machine really writes.
 #include "server/state/write_cost.h"
 
+#include "rendezvous/methods.h"
 #include "tests/server/state/support.h"
 
 namespace rallypoint::server {

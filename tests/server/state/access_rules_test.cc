@@ -3,6 +3,7 @@
 
 #include <google/protobuf/text_format.h>
 
+#include "rendezvous/methods.h"
 #include "rendezvous/store.pb.h"
 #include "tests/server/state/support.h"
 #include "tests/storage/auth/auth_changes.h"
@@ -52,7 +53,7 @@ class Permissions : public testing::Test {
     command.set_sequence(index_);
     command.set_caller(static_cast<uint64_t>(caller));
     const auto outcome = apply({Bytes(command.SerializeAsString())}).answers.at(0).outcome;
-    if (const auto* answer = std::get_if<rendezvous::Answer>(&outcome)) return {answer->status, {}};
+    if (const auto* answer = std::get_if<service::Answer>(&outcome)) return {answer->status, {}};
     return std::holds_alternative<mvcc::Outcome>(outcome) ? std::get<mvcc::Outcome>(outcome)
                                                           : mvcc::Outcome();
   }

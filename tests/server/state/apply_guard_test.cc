@@ -1,4 +1,5 @@
 // Steps of the log that are left out because they crash the process.
+#include "server/training/state/training_state.h"
 #include "tests/server/state/support.h"
 
 namespace rallypoint::server {
@@ -45,7 +46,7 @@ TEST(ApplyGuard, RunsWhoseDeadlinesCanNotBeProcessedAreClosedAndTheOthersGoOn) {
       machine->apply(entry_at(2, {join(1, "due", 1000), join(2, "later", 60'000)}, 1'000'000), effects)
           .is_ok());
   ASSERT_TRUE(machine->apply(entry_at(3, {}, 5'000'000), effects).is_ok());
-  const RallyState& rally = machine->rally();
+  const RallyState& rally = rally_of(*machine);
   EXPECT_EQ(rally.runs().find("due")->row().state(), v1::CLOSED);
   EXPECT_EQ(rally.jobs().find("due")->row().state(), v1::JOB_FAILED);
   EXPECT_EQ(rally.runs().find("later")->row().state(), v1::FORMING);

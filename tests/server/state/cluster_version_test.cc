@@ -3,6 +3,7 @@
 
 #include "rendezvous/rendezvous.pb.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/training/state/training_state.h"
 #include "tests/server/state/support.h"
 
 namespace rallypoint::server {
@@ -173,7 +174,7 @@ TEST(ClusterVersion, ARunGoesOnWhenItIsRaised) {
   auto machine = open_machine(std::make_shared<storage::MemoryEngine>());
   Effects effects;
   for (const raft::Entry& entry : log.entries) ASSERT_TRUE(machine->apply(entry, effects).is_ok());
-  const rendezvous::Run* run = machine->rally().runs().find("r");
+  const rendezvous::Run* run = rally_of(*machine).runs().find("r");
   ASSERT_NE(run, nullptr);
   EXPECT_EQ(run->row().state(), v1::RUNNING);
   EXPECT_EQ(run->row().last_round(), 2u);

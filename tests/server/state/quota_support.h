@@ -11,6 +11,7 @@
 
 #include "rendezvous/quota.pb.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/training/state/training_state.h"
 #include "tests/server/state/support.h"
 #include "tests/storage/auth/auth_changes.h"
 
@@ -143,7 +144,7 @@ class StateReplica {
     command.set_caller(static_cast<uint64_t>(caller));
     command.set_bytes_max(bytes_max);
     const auto outcome = apply({Bytes(command.SerializeAsString())}).answers.at(0).outcome;
-    if (const auto* answer = std::get_if<rendezvous::Answer>(&outcome)) return answer->status;
+    if (const auto* answer = std::get_if<service::Answer>(&outcome)) return answer->status;
     if (const auto* answer = std::get_if<mvcc::Outcome>(&outcome)) return answer->status;
     const auto* error = std::get_if<v2::Error>(&std::get<v2::Outcome>(outcome));
     if (error == nullptr) return Status::ok();
@@ -180,10 +181,10 @@ class StateReplica {
   }
   [[nodiscard]] int64_t revision() const { return machine->v3().keyspace().revision(); }
   [[nodiscard]] uint64_t attempt(const std::string& run) const {
-    return machine->rally().store().attempt_of(run);
+    return rally_of(*machine).store().attempt_of(run);
   }
   [[nodiscard]] uint64_t round(const std::string& id) const {
-    const rendezvous::Run* run = machine->rally().runs().find(id);
+    const rendezvous::Run* run = rally_of(*machine).runs().find(id);
     return run == nullptr ? 0 : run->row().last_round();
   }
 

@@ -2,9 +2,11 @@
 #include <map>
 
 #include "raft/base/random.h"
+#include "server/training/state/training_state.h"
 #include "storage/mvcc/row.h"
 #include "storage/v2/v2_node.h"
 #include "tests/server/state/quota_support.h"
+#include "tests/support/training_limits.h"
 
 namespace rallypoint::server::quota_test {
 namespace {
@@ -171,8 +173,8 @@ void expect_same_use(const StateReplica& steady, const StateReplica& restarted) 
   }
   ASSERT_EQ(steady.machine->tree().bytes(), restarted.machine->tree().bytes());
   ASSERT_EQ(steady.machine->tree().history().bytes(), restarted.machine->tree().history().bytes());
-  ASSERT_EQ(steady.machine->rally().jobs().open_bytes(), restarted.machine->rally().jobs().open_bytes());
-  ASSERT_EQ(steady.machine->rally().store().use(), restarted.machine->rally().store().use());
+  ASSERT_EQ(rally_of(*steady.machine).jobs().open_bytes(), rally_of(*restarted.machine).jobs().open_bytes());
+  ASSERT_EQ(rally_of(*steady.machine).store().use(), rally_of(*restarted.machine).store().use());
   ASSERT_EQ(steady.machine->digest(), restarted.machine->digest());
 }
 
@@ -180,7 +182,7 @@ TEST(Quotas, TheCountedUseEqualsARecountAndAllMembersDecideAlike) {
   int refusals = 0;
   for (uint64_t seed = 1; seed <= 12; ++seed) {
     StateSettings settings;
-    if (seed % 2 == 0) settings.jobs = {.ended_max = 2, .ended_bytes_max = 20'000};
+    if (seed % 2 == 0) settings.make_service = training_with({.ended_max = 2, .ended_bytes_max = 20'000});
     // The first never restarts and keeps its compacted rows.
     StateReplica steady(settings), restarted(settings);
     steady.bytes_max = restarted.bytes_max = seed % 3 == 0 ? 6000 : 0;

@@ -3,8 +3,10 @@
 
 #include <functional>
 
+#include "server/training/state/training_state.h"
 #include "tests/server/node/requests/requests_fixture.h"
 #include "tests/server/state/quota_support.h"
+#include "tests/support/training_limits.h"
 
 namespace rallypoint::server::quota_test {
 namespace {
@@ -210,7 +212,7 @@ TEST_F(SpaceRulesTest, AClosedRunCannotOutgrowItsQuota) {
 TEST_F(SpaceRulesTest, CausesAndKeptErrorsQuoteLittleOfARequest) {
   must(join("a", "n"));
   must(second_agent(100'000, "take_over: true"));
-  EXPECT_LT(machine->rally().jobs().find("a")->history({}).ByteSizeLong(), 5000U);
+  EXPECT_LT(rally_of(*machine).jobs().find("a")->history({}).ByteSizeLong(), 5000U);
   pb::Command leave = rally<v1::LeaveRequest>(Kind::kLeave, "run: 'a' node: " + text_of_size(100'000));
   leave.mutable_rally_write()->set_idempotency_key("k");
   EXPECT_EQ(write(leave).code(), Code::kNotFound);
@@ -258,7 +260,7 @@ TEST_F(SpaceRulesTest, TheLighthousesOfATeamDisplaceOnlyItsOwn) {
   };
   record("b");
   for (int i = 0; i < 17; ++i) record("a" + std::to_string(i));
-  const rendezvous::LighthouseBook& book = machine->rally().lighthouses();
+  const rendezvous::LighthouseBook& book = rally_of(*machine).lighthouses();
   EXPECT_NE(book.find("b"), nullptr);
   EXPECT_EQ(book.find("a13"), nullptr);
   EXPECT_NE(book.find("a14"), nullptr);
@@ -279,7 +281,7 @@ TEST_F(SpaceRulesTest, TheQuotaWithTheMostEndedJobsLosesItsOwn) {
   using Limits = rendezvous::JobBook::Limits;
   for (const Limits& limits : {Limits{.ended_max = 10}, Limits{.ended_bytes_max = 90'000}}) {
     StateSettings settings;
-    settings.jobs = limits;
+    settings.make_service = training_with(limits);
     StateReplica::operator=(StateReplica(settings));
     for (const char* prefix : {"/rallypoint/jobs/a", "/rallypoint/jobs/ab", "/rallypoint/jobs/b"})
       must(set_quota(prefix, "jobs: 1"));
@@ -293,7 +295,7 @@ TEST_F(SpaceRulesTest, TheQuotaWithTheMostEndedJobsLosesItsOwn) {
       run_job("ax" + std::to_string(i));
       if (i == 30) reopen();
     }
-    const rendezvous::JobBook& jobs = machine->rally().jobs();
+    const rendezvous::JobBook& jobs = rally_of(*machine).jobs();
     for (const std::string& id : others) EXPECT_NE(jobs.find(id), nullptr) << id;
     EXPECT_EQ(jobs.find("ax35"), nullptr);
     EXPECT_NE(jobs.find("ax49"), nullptr);

@@ -5,8 +5,8 @@
 
 #include "raft/base/damaged_data.h"
 #include "raft/base/random.h"
-#include "server/state/rows.h"
 #include "server/common/protocol/v3_kinds.h"
+#include "server/state/rows.h"
 #include "storage/mvcc/row.h"
 #include "tests/server/state/support.h"
 

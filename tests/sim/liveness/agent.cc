@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "raft/base/liveness.h"
+#include "rendezvous/methods.h"
 
 namespace rallypoint::sim::live {
 namespace {

@@ -6,8 +6,10 @@
 #include <map>
 #include <set>
 
+#include "server/training/state/training_state.h"
 #include "tests/sim/liveness/aging_workload.h"
 #include "tests/sim/liveness/heap_meter.h"
+#include "tests/support/training_limits.h"
 
 namespace rallypoint::sim::live {
 namespace {
@@ -96,7 +98,7 @@ Curves age_by_a_year(AgingCluster& cluster) {
 server::StateSettings with_small_limits(ClusterVersion version) {
   server::StateSettings settings;
   settings.newest = version;
-  settings.jobs.ended_bytes_max = 1 << 20;
+  settings.make_service = server::training_with({.ended_bytes_max = 1 << 20});
   settings.v3.keyspace.cache_bytes_max = 16 << 10;
   return settings;
 }
@@ -141,7 +143,7 @@ TEST(Aging, FinishedRunsAddNothingToALeaderChange) {
   };
   const int64_t few = work_after(1);
   const int64_t many = work_after(100);
-  ASSERT_EQ(cluster.state().rally().runs().size(), 101U);
+  ASSERT_EQ(rally_of(cluster.state()).runs().size(), 101U);
   EXPECT_LT(many, 2 * few);
 }
 

@@ -1,6 +1,7 @@
 #include "tests/sim/liveness/aging_workload.h"
 
 #include "rendezvous/store.pb.h"
+#include "server/training/state/training_state.h"
 #include "tests/storage/auth/auth_changes.h"
 
 namespace rallypoint::sim::live {
@@ -140,7 +141,7 @@ void AgingWorkload::join(uint32_t nodes) {
 }
 
 void AgingWorkload::work() {
-  const uint64_t attempt = cluster_.state().rally().jobs().find(name())->row().attempt();
+  const uint64_t attempt = rally_of(cluster_.state()).jobs().find(name())->row().attempt();
   v1::SetParamRequest param;
   param.set_job(name());
   param.set_name("config");
@@ -174,7 +175,7 @@ void AgingWorkload::work() {
     v1::WatchRequest watch;
     watch.set_run(name());
     watch.set_round(1);
-    watch.set_seen(cluster_.state().rally().runs().find(name())->row().serial());
+    watch.set_seen(rally_of(cluster_.state()).runs().find(name())->row().serial());
     watch.set_node(std::to_string(i));
     watch.set_incarnation(1);
     held_.push_back(cluster_.hold(

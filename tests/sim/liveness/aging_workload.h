@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "rendezvous/methods.h"
 #include "tests/sim/liveness/aging_cluster.h"
 
 namespace rallypoint::sim::live {

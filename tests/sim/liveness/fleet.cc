@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "server/training/state/training_state.h"
+
 namespace rallypoint::sim::live {
 
 Fleet::Fleet(const Options& options) : random(options.seed), wake_times_(options.agents, kForever) {
@@ -76,7 +78,7 @@ void Fleet::check_older_rounds(const rendezvous::Run& run) {
 }
 
 void Fleet::check_fence(const Port& port) {
-  const rendezvous::Run* run = port.node->loop->machine().rally().runs().find("job");
+  const rendezvous::Run* run = rally_of(port.node->loop->machine()).runs().find("job");
   // A member that is behind may lack the news that an interrupted round goes on.
   if (run == nullptr || run->row().serial() < newest_serial_) return;
   newest_serial_ = run->row().serial();

@@ -1,5 +1,6 @@
 #include "tests/sim/node/small_disks.h"
 
+#include "rendezvous/methods.h"
 #include "rendezvous/store.pb.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/history.h"

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "storage/fs/memory_file_system.h"
 
 namespace rallypoint::storage {

@@ -1,10 +1,10 @@
-// The handlers of the methods that have no kind (rendezvous/methods.h). All others share one in services.cc.
+// The handlers of the rows of rendezvous/cluster_methods.h.
 #pragma once
 
 #include <memory>
 #include <type_traits>
 
-#include "rendezvous/methods.h"
+#include "rendezvous/cluster_methods.h"
 #include "server/clients/api/cluster/services.h"
 #include "server/clients/rpc/rpc.h"
 
@@ -27,8 +27,7 @@ std::unique_ptr<RpcHandler> make_handler(For<v1::InspectClusterRequest>, Rpc& rp
 std::unique_ptr<RpcHandler> make_handler(For<v1::InspectClientsRequest>, Rpc& rpc,
                                          const RallySettings& settings);
 
-// run_token.cc
-std::unique_ptr<RpcHandler> make_handler(For<v1::TokenRequest>, Rpc& rpc, const RallySettings& settings);
+// tokens.cc
 std::unique_ptr<RpcHandler> make_handler(For<v1::ListTokensRequest>, Rpc& rpc, const RallySettings& settings);
 std::unique_ptr<RpcHandler> make_handler(For<v1::RevokeTokensRequest>, Rpc& rpc,
                                          const RallySettings& settings);

@@ -5,6 +5,7 @@
 #include <cstddef>
 
 #include "raft/base/option_defaults.h"
+#include "rendezvous/method.h"
 #include "server/clients/rpc/rpc.h"
 
 namespace rallypoint::server {
@@ -21,7 +22,11 @@ struct RallySettings {
 /// Where the JSON gateway has them; RpcMethod::gateway_paths are below it.
 inline constexpr const char* kRallyGatewayPrefix = "/rallypoint/v1";
 
-/// Adds every method of rendezvous/methods.h.
+/// Adds the methods of the layer, and then those of rendezvous/cluster_methods.h.
 void register_rally_services(RpcTable& table, const RallySettings& settings);
+
+/// Returns the method of a row, still without its handler.
+RpcMethod describe_method(const rendezvous::Method& row, const google::protobuf::Descriptor* request,
+                          const google::protobuf::Descriptor* response);
 
 }  // namespace rallypoint::server

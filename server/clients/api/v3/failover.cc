@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/movable.h"
+#include "raft/base/reason.h"
 #include "server/clients/api/v3/validate.h"
 #include "server/common/protocol/errors.h"
 

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "raft/base/json_string.h"
+#include "raft/base/reason.h"
 #include "server/common/protocol/v2_json.h"
 #include "server/clients/api/v3/gateway_jobs.h"
 #include "server/clients/api/v3/handler.h"

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "server/clients/api/key_session.h"
 
 namespace rallypoint::server::v3 {

@@ -5,6 +5,7 @@
 
 #include <google/protobuf/io/coded_stream.h>
 
+#include "raft/base/reason.h"
 #include "server/clients/api/v3/handler.h"
 #include "server/clients/api/v3/make.h"
 #include "server/clients/api/v3/validate.h"

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <string>
 
+#include "raft/base/reason.h"
 #include "server/clients/api/v3/handler.h"
 #include "server/clients/api/v3/make.h"
 #include "server/clients/api/v3/validate.h"

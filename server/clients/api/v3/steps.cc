@@ -3,6 +3,7 @@
 #include <charconv>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 
 namespace rallypoint::server::v3 {
 

@@ -3,6 +3,7 @@
 
 #include <gmock/gmock.h>
 
+#include "raft/base/reason.h"
 #include "storage/etcd_api/rpc.pb.h"
 #include "tests/support/http_server_fixture.h"
 

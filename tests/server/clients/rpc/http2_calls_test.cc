@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <set>
 
+#include "raft/base/reason.h"
 #include "rendezvous/store.pb.h"
 #include "tests/support/http2_fixture.h"
 

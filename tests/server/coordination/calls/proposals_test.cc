@@ -1,4 +1,5 @@
-// server/coordination/calls/proposals.h: in which order a member proposes writes, and when it proposes them again.
+// server/coordination/calls/proposals.h: in which order a member proposes writes, and when it proposes them
+// again.
 #include "server/coordination/calls/proposals.h"
 
 #include <gtest/gtest.h>

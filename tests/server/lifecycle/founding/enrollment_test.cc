@@ -1,9 +1,11 @@
-// server/lifecycle/founding/enrollment.h with answers that real processes give only rarely, or only in older releases.
+// server/lifecycle/founding/enrollment.h with answers that real processes give only rarely, or only in older
+// releases.
 #include "server/lifecycle/founding/enrollment.h"
 
 #include <gmock/gmock.h>
 
 #include "raft/base/known_texts.h"
+#include "raft/base/reason.h"
 #include "server/common/config/embedded.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/startup/waiting_state.h"

@@ -1,4 +1,5 @@
 // Permissions at a member that is behind: changes are applied between a request and its read index.
+#include "rendezvous/methods.h"
 #include "tests/server/node/requests/requests_fixture.h"
 #include "tests/storage/auth/auth_changes.h"
 

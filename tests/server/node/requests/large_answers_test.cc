@@ -1,6 +1,7 @@
 // Large answers of writes, leases and rallypoint.v1 are not built while other clients wait.
 #include <gmock/gmock.h>
 
+#include "rendezvous/methods.h"
 #include "tests/server/node/requests/requests_fixture.h"
 
 namespace rallypoint::server {

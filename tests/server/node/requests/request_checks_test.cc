@@ -4,6 +4,7 @@
 
 #include <set>
 
+#include "raft/base/reason.h"
 #include "tests/storage/auth/auth_changes.h"
 #include "tests/support/node_loop_support.h"
 

@@ -1,6 +1,8 @@
 // The steps that all APIs share, mostly shown with v2 calls.
 #include <malloc.h>
 
+#include "raft/base/reason.h"
+#include "rendezvous/methods.h"
 #include "tests/server/node/requests/requests_fixture.h"
 
 namespace rallypoint::server {

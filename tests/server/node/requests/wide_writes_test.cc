@@ -1,4 +1,5 @@
-// server/node/requests/wide_writes.h: cold writes wait for their rows, and the disk does not work for ended ones.
+// server/node/requests/wide_writes.h: cold writes wait for their rows, and the disk does not work for ended
+// ones.
 #include "server/node/requests/wide_writes.h"
 
 #include <gtest/gtest.h>

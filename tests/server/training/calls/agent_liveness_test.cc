@@ -58,7 +58,7 @@ struct LivenessCluster {
          now = now + Duration::millis(10)) {
       story.moment.now = story.moment.now + Duration::millis(10);
       talk();
-      leader.tick(story.book, proposals, now, story.moment.now, Term(1));
+      leader.tick(story.book, proposals, now, Term(1));
       for (const Bytes& bytes : proposals.take(now)) {
         pb::Command command;
         command.ParseFromArray(bytes.data(), static_cast<int>(bytes.size()));

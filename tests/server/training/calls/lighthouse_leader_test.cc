@@ -1,6 +1,7 @@
 // LighthouseLeader with a real state machine. The test does the work of Raft and of the members.
 #include "server/training/calls/lighthouse_leader.h"
 
+#include "server/training/state/training_state.h"
 #include "tests/server/state/support.h"
 
 namespace rallypoint::server {
@@ -109,14 +110,14 @@ class LighthouseLeading : public testing::Test {
 };
 
 TEST_F(LighthouseLeading, ANewIdIsCommittedBeforeAnybodyHearsIt) {
-  const uint64_t before = machine->rally().digest();
+  const uint64_t before = rally_of(*machine).digest();
   const uint64_t id = ask("a", 100);
   step();
   confirm();
   EXPECT_EQ(quorum_of(id).quorum_id(), 0);
   commit();
   EXPECT_EQ(quorum_of(id).quorum_id(), 1);
-  EXPECT_NE(machine->rally().digest(), before);
+  EXPECT_NE(rally_of(*machine).digest(), before);
 }
 
 TEST_F(LighthouseLeading, AnUnchangedQuorumNeedsALaterReadIndexAndNoEntry) {

@@ -20,7 +20,7 @@ class HeldJobs : public RallyStateTest {
   void send(const std::string& fields) {
     Request request;
     ASSERT_TRUE(google::protobuf::TextFormat::ParseFromString(fields, &request)) << fields;
-    const Status status = apply(rendezvous::method_of(request).kind, request).status;
+    const Status status = apply(kind_of_request(request), request).status;
     EXPECT_TRUE(status.is_ok()) << fields << ": " << status;
   }
   void join(const std::string& run, const std::string& node) {

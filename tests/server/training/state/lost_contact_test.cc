@@ -19,7 +19,7 @@ class LostContact : public RallyStateTest {
   Answer send(const std::string& fields) {
     Request request;
     EXPECT_TRUE(google::protobuf::TextFormat::MergeFromString(fields, &request)) << fields;
-    Answer answer = apply(rendezvous::method_of(request).kind, request);
+    Answer answer = apply(kind_of_request(request), request);
     state->runs().check_invariants();
     return answer;
   }

@@ -5,6 +5,7 @@
 
 #include <memory>
 
+#include "rendezvous/dispatch.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "server/training/state/rally_state.h"
 #include "tests/support/memory_engine.h"
@@ -13,6 +14,15 @@ namespace rallypoint::server {
 
 using rendezvous::Answer;
 using rendezvous::Kind;
+
+template <class Request>
+Kind kind_of_request(const Request&) {
+  Kind kind = Kind::kNone;
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if constexpr (std::is_same_v<typename Row::Request, Request>) kind = Row::kRow.kind;
+  });
+  return kind;
+}
 
 class RallyStateTest : public testing::Test {
  protected:

@@ -1,5 +1,6 @@
 // From cluster version 6 on, the keys of attempt 0 outlast their job until they are in the way.
 #include "raft/base/random.h"
+#include "server/training/state/training_state.h"
 #include "tests/server/state/quota_support.h"
 #include "tests/server/training/state/store_lifetime_support.h"
 
@@ -128,7 +129,7 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
     std::string text;
     for (const char* read : {"operation: STORE_LIST", "operation: STORE_QUEUE_LENGTH keys: 'q'",
                              "operation: STORE_GET no_wait: true keys: ['a', 'b', 'c', 'd', 'e']"})
-      text += replica.machine->rally()
+      text += rally_of(*replica.machine)
                   .ask(Kind::kStoreCall, encoded<v1::StoreRequest>(std::string("run: 'job' ") + read))
                   .response;
     return text;
@@ -156,7 +157,7 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
       write(store_set("other", key, 1));
       write(store("other", "CLEAR"));
     } else if (choice < 16) {
-      launches_with_leftovers += now.machine->rally().store().has_leftovers("job") ? 1 : 0;
+      launches_with_leftovers += rally_of(*now.machine).store().has_leftovers("job") ? 1 : 0;
       write(rally<v1::ReopenRequest>(Kind::kReopen, "run: 'job'"));
       write(quota_test::join("job", "a"));
       EXPECT_EQ(contents(now), contents(old)) << "step " << step;
@@ -170,8 +171,8 @@ TEST(LeftoversModel, ALaunchFindsWhatItWouldInVersion5AndQuotasCountTheSame) {
     SpaceUse use = now.use(prefix);
     use.leftover_bytes = 0;
     // The records of rounds have more fields in version 6.
-    use.bytes -= static_cast<int64_t>(now.machine->rally().jobs().open_bytes() -
-                                      old.machine->rally().jobs().open_bytes());
+    use.bytes -= static_cast<int64_t>(rally_of(*now.machine).jobs().open_bytes() -
+                                      rally_of(*old.machine).jobs().open_bytes());
     EXPECT_TRUE(use == old.use(prefix)) << "step " << step;
   }
   EXPECT_GT(launches_with_leftovers, 50);
@@ -196,9 +197,9 @@ TEST(LeftoversModel, AChangeOfVersionCountsEachStoreOnceAndADowngradeRemovesThem
         V3WriteKind::kDowngrade, std::string("action: ENABLE version: '") + to + "'");
     for (const auto& command : {move_job("job", "CANCELLED"), store_set("job", "input", 1), downgrade})
       EXPECT_EQ(replica.write(command), Status::ok());
-    EXPECT_TRUE(replica.machine->rally().store().has_leftovers("job"));
+    EXPECT_TRUE(rally_of(*replica.machine).store().has_leftovers("job"));
     replica.apply({});
-    EXPECT_EQ(replica.machine->rally().store().bytes(), std::string("input").size() + 1);
+    EXPECT_EQ(rally_of(*replica.machine).store().bytes(), std::string("input").size() + 1);
     expect_same_after_restart();
     for (const auto& [key, value] : replica.engine->rows())
       EXPECT_FALSE(key.starts_with(rendezvous::StoreTable::prefix_of("job", 0) + 'y'))

@@ -1,4 +1,5 @@
 // Requests that once stopped a cluster, as they stand in logs of cluster version 5, and what a run may store.
+#include "server/training/state/training_state.h"
 #include "tests/server/state/quota_support.h"
 
 namespace rallypoint::server::quota_test {
@@ -25,7 +26,7 @@ pb::Command join_with_nested_groups(uint64_t incarnation) {
 
 bool is_description_readable(const StateReplica& replica) {
   const auto answer =
-      replica.machine->rally().ask(Kind::kDescribe, encoded<v1::DescribeRequest>("run: 'job'"));
+      rally_of(*replica.machine).ask(Kind::kDescribe, encoded<v1::DescribeRequest>("run: 'job'"));
   v1::RunResponse response;
   return response.ParseFromString(answer.response) && response.newest().seats_size() == 1;
 }
@@ -46,7 +47,7 @@ TEST(StoredRequests, AFailureBeforeTheFirstRoundIsRefusedAndAPlainReportStillPas
     EXPECT_EQ(replica.write(rally<v1::FailRequest>(Kind::kFail, "run: 'job' node: 'a' failure {}")),
               Status::failed_precondition("node \"a\" had no seat in round 0"));
     EXPECT_EQ(replica.write(rally<v1::FailRequest>(Kind::kFail, "run: 'job' node: 'a'")), Status::ok());
-    EXPECT_EQ(replica.machine->rally().runs().find("job")->row().failures(), 0U);
+    EXPECT_EQ(rally_of(*replica.machine).runs().find("job")->row().failures(), 0U);
   }
 }
 

@@ -1,6 +1,7 @@
 #include "tests/sim/node/clients/agent.h"
 
 #include "rendezvous/store.pb.h"
+#include "server/training/state/training_state.h"
 #include "tests/sim/node/node.h"
 
 namespace rallypoint::node_sim {
@@ -285,7 +286,7 @@ std::string Agent::describe_run(const server::StateMachine& machine) {
   v1::DescribeRequest request;
   request.set_run(kRun);
   v1::RunResponse run;
-  (void)run.ParseFromString(machine.rally().ask(Kind::kDescribe, request.SerializeAsString()).response);
+  (void)run.ParseFromString(rally_of(machine).ask(Kind::kDescribe, request.SerializeAsString()).response);
   return "; run: " + run.ShortDebugString();
 }
 
@@ -301,7 +302,7 @@ void Counter::check_end(const World& world) const {
   request.set_operation(v1::STORE_GET);
   request.add_keys("n");
   request.set_no_wait(true);
-  const auto answer = world.node(0).machine().rally().ask(Kind::kStoreCall, request.SerializeAsString());
+  const auto answer = rally_of(world.node(0).machine()).ask(Kind::kStoreCall, request.SerializeAsString());
   v1::StoreResponse response;
   NODE_REQUIRE(answer.status.is_ok() && response.ParseFromString(answer.response), property::kStore, "no counter");
   const int64_t total = response.values_size() == 0 || response.values(0).empty() ? 0 : std::stoll(response.values(0));

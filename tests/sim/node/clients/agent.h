@@ -7,6 +7,7 @@
 #include <set>
 #include <string>
 
+#include "rendezvous/methods.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "server/common/protocol/api.h"
 #include "server/state/state_machine.h"

@@ -1,5 +1,7 @@
 #include "tests/sim/node/clients/launcher.h"
 
+#include "rendezvous/methods.h"
+
 namespace rallypoint::node_sim {
 
 using rendezvous::Kind;

@@ -6,6 +6,7 @@
 #include <map>
 #include <string>
 
+#include "rendezvous/methods.h"
 #include "rendezvous/rendezvous.pb.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/agent.h"

@@ -12,6 +12,8 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/reason.h"
+#include "rendezvous/methods.h"
 #include "tests/sim/node/client_port.h"
 #include "tests/sim/node/clients/linearizability.h"
 #include "tests/sim/node/clients/workload.h"

@@ -2,8 +2,8 @@
 
 #include <numeric>
 
-#include "server/coordination/cluster_info.h"
 #include "server/common/system/checked_file.h"
+#include "server/coordination/cluster_info.h"
 
 namespace rallypoint::node_sim::operators {
 namespace {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/reason.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim::operators {

@@ -1,6 +1,6 @@
-// Links: the peer port and the connections of one member, as server/coordination/transport/ keeps them. It dials each peer
-// at its registered URL, whoever runs there, and judge_hello() decides about each connection. Everything
-// travels over the Network, also refusals and resets. One connection stands for both lanes.
+// Links: the peer port and the connections of one member, as server/coordination/transport/ keeps them. It
+// dials each peer at its registered URL, whoever runs there, and judge_hello() decides about each connection.
+// Everything travels over the Network, also refusals and resets. One connection stands for both lanes.
 #pragma once
 
 #include <map>

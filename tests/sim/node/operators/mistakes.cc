@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "server/state/state_check.h"
 #include "server/common/threads/snapshot_point.h"
+#include "server/state/state_check.h"
 #include "tests/sim/node/network.h"
 
 namespace rallypoint::node_sim::operators {

@@ -5,6 +5,7 @@
 
 #include <thread>
 
+#include "raft/base/reason.h"
 #include "server/clients/api/v3/services.h"
 #include "server/common/protocol/errors.h"
 #include "storage/etcd_api/lock.pb.h"
