@@ -11,6 +11,9 @@
 #include <optional>
 #include <string>
 
+#include "raft/base/bytes.h"
+#include "raft/base/units.h"
+#include "raft/membership.h"
 #include "server/coordination/cluster_info.pb.h"
 
 namespace rallypoint::server {

@@ -9,6 +9,7 @@
 #include "server/state/command.pb.h"
 #include "server/state/rows.h"
 #include "storage/auth/auth_row_keys.h"
+#include "storage/auth/auth_rows.pb.h"
 
 namespace rallypoint::server {
 namespace {

@@ -3,6 +3,7 @@
 #include "server/clients/api/v3/handler.h"
 #include "server/clients/auth/crypto.h"
 #include "storage/auth/auth_command.pb.h"
+#include "storage/auth/policy.h"
 
 namespace rallypoint::server {
 namespace {
