@@ -2,6 +2,7 @@
 #include "server/state/write_cost.h"
 
 #include "rendezvous/methods.h"
+#include "rendezvous/store/store_keys.h"
 #include "tests/server/state/support.h"
 
 namespace rallypoint::server {

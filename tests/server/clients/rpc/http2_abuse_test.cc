@@ -68,8 +68,13 @@ TEST_F(Http2Abuse, HalfSentRequestsOfAllConnectionsHaveALimit) {
   RawClient second = connect();
   first.greet();
   first.write_bytes(first.open(kPutPath), half_message, false);
+  // The server must have judged all bytes of these two, or it could refuse one of them in place of the third.
+  ASSERT_TRUE(first.alive());
+  const uint64_t of_both = received() + half_form.size();
   second.send(half_form);
-  ASSERT_TRUE(wait_until([&] { return counted() > 195'000; }));
+  ASSERT_TRUE(wait_until([&] { return received() >= of_both; }));
+  server->pass({});
+  ASSERT_GT(counted(), 195'000U);
 
   third.greet();
   const int32_t refused = third.open(kPutPath);
