@@ -49,7 +49,7 @@ const char* code_name(Code code);
 class [[nodiscard]] Status {
  public:
   Status() = default;
-  Status(Code code, std::string message, Reason reason = Reason{}) : code_(code), reason_{reason}, message_(std::move(message)) {}
+  Status(Code code, std::string message, Reason reason = {}) : code_(code), reason_{reason}, message_(std::move(message)) {}
 
   static Status ok() { return {}; }
   /// The error with etcd's code and text. The reason must be one of RALLY_ETCD_REASONS.
