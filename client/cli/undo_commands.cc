@@ -131,13 +131,9 @@ void print_history_table(Context& c, const HistoryOptions& options, const KeyHis
   // The likeliest mistake is the newest of the changes that destroyed the most.
   const RevisionSummary& worst = *std::ranges::max_element(
       history.revisions, {}, [](const RevisionSummary& change) { return change.deleted + change.updated; });
-  // Scripts for release 0.3.0 take the revision from this line.
-  const std::string comment = c.global.compat > Compat::k0_4
-                                  ? fmt::format("  # the state before it is --rev={}", worst.revision - 1)
-                                  : "";
-  c.out << fmt::format("\nTo {} revision {}:\n  {}{}\n",
+  c.out << fmt::format("\nTo {} revision {}:\n  {}\n",
                        c.global.compat > Compat::k0_3 ? "undo" : "return to the state before", worst.revision,
-                       undo_command(c, options.selection, worst), comment);
+                       undo_command(c, options.selection, worst));
 }
 
 void print_history_end(Context& c, const HistoryOptions& options, const KeyHistory& history) {

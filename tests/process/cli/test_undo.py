@@ -143,8 +143,7 @@ def test_scripts_for_release_0_3_get_its_advice(store: Store) -> None:
     before = store.clear()
     listing = store.cli.ok("--compat=0.3", "history")
     assert f"To return to the state before revision {before + 1}:" in listing and f"--rev={before}" in listing
-    assert f"  # the state before it is --rev={before}\n" in store.cli.ok("history")
-    assert "#" not in store.cli.ok("--compat=0.4", "history")
+    assert "#" not in store.cli.ok("history"), "scripts for 0.4.0 append words to the advised command"
 
 
 def test_the_changes_of_a_key_are_undone_one_after_the_other(store: Store) -> None:
