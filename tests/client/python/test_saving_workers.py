@@ -25,6 +25,18 @@ EXITING_HANDLER = "signal.signal(signal.SIGTERM, lambda *_: (seen.append(1), sys
 LONG_GRACE = "deferral.AGENT_DELAY_SECONDS = 600"  # so that only the step under test can end a process
 # A mutex that is locked twice blocks for ever, and no signal interrupts that.
 BLOCK = "lock = ctypes.create_string_buffer(64); c.pthread_mutex_lock(lock); c.write(1, b'0\\n', 2); c.pthread_mutex_lock(lock)"
+SHORT_QUIET = "from rallypoint._worker import writers; writers._QUIET_SECONDS = 1.5"
+# Linux counts no bytes for these calls. The uploader then idles like a logger.
+UPLOAD = """
+import os, socket, time
+ours, theirs = socket.socketpair()
+while not os.path.exists("uploaded"):
+    for _ in range(100):
+        ours.send(bytes(50_000)), theirs.recv(50_000)
+    time.sleep(0.005)
+while True:
+    time.sleep(0.5)
+"""
 
 
 class Worker:
@@ -59,8 +71,8 @@ class Worker:
                 os.kill(pid, signal.SIGTERM)
         self.links.defer_sigterm()
 
-    def begin_save(self) -> None:
-        self.links.release(self.links.hold(1, 30) + 1)
+    def begin_save(self, is_move: bool = True) -> None:
+        self.links.release(self.links.hold(1, 30) + 1, is_move)
         self.do("train_until_save()")
         assert (self.links.saving_ranks(), self.links.saved_pids()) == ({0}, {})
 
@@ -70,7 +82,7 @@ class Worker:
     def save(self) -> None:
         self.begin_save()
         self.begin("POINT.saved()")
-        assert self.has_saved()
+        assert self.has_saved() and not self.links.is_assumed()
         assert (self.links.saving_ranks(), self.links.saved_pids()) == (set(), {0: self.pid})
 
 
@@ -294,7 +306,56 @@ def test_the_next_call_waits_for_the_writer(worker: Worker, tmp_path: pathlib.Pa
     assert not worker.has_saved(1.5)
     assert worker.links.saving_ranks() == {0}
     (tmp_path / "gate").write_text("")
+    assert worker.has_saved() and worker.links.is_assumed()
+
+
+@pytest.mark.parametrize(
+    "save",
+    [
+        "threading.Thread(target=exec, args=(upload, {}), daemon=True).start()",
+        "subprocess.Popen(['sh', '-c', '\"$@\" | cat', 'sh', sys.executable, '-c', upload])",
+    ],
+    ids=["socket", "pipeline"],
+)
+def test_an_upload_outlasts_the_quiet_time(worker: Worker, tmp_path: pathlib.Path, save: str) -> None:
+    worker.do(SHORT_QUIET, f"upload = {UPLOAD!r}", FIRST_CALL)
+    worker.begin_save()
+    worker.begin(f"{save}; POINT.should_save()")
+    assert not worker.has_saved(3)
+    (tmp_path / "uploaded").touch()
     assert worker.has_saved()
+
+
+def test_a_quiet_thread_that_is_no_daemon_delays_only_a_move(worker: Worker, tmp_path: pathlib.Path) -> None:
+    os.mkfifo(tmp_path / "gate")
+    worker.do(SHORT_QUIET, FIRST_CALL)
+    worker.begin_save(is_move=False)
+    worker.begin("threading.Thread(target=lambda: open('gate').close()).start(); POINT.should_save()")
+    assert worker.has_saved() and worker.links.is_assumed()
+    worker.links.expect_move()
+    assert not worker.has_saved(1) and worker.links.saving_ranks() == {0}
+    (tmp_path / "gate").write_text("")
+    assert worker.has_saved()
+
+
+@pytest.mark.parametrize("is_agreed", [True, False])
+def test_a_move_waits_for_such_a_thread(worker: Worker, is_agreed: bool) -> None:
+    worker.do("from rallypoint._worker import writers; writers._QUIET_SECONDS = 0", FIRST_CALL)
+    call = worker.links.hold(1, 30) + 1
+    if not is_agreed:
+        worker.links.expect_move()
+    worker.links.release(call, is_move=is_agreed)
+    worker.do("train_until_save()")
+    worker.begin("threading.Timer(600, int).start(); POINT.should_save()")
+    assert not worker.has_saved(1.5)
+
+
+def test_an_exit_in_place_of_saved_is_an_assumed_save(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.begin_save()
+    worker.begin("os._exit(0)")
+    worker.links.note_exit(0, worker.process.wait(30))
+    assert worker.has_saved() and worker.links.is_assumed()
 
 
 def test_a_worker_goes_on_if_its_writer_takes_too_long(worker: Worker) -> None:

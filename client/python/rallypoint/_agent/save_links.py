@@ -40,6 +40,8 @@ class _Link:
     state: _State = _State.FREE
     offer: tuple[int, int] = (0, 0)  # the number of a save, and the worker's calls
     failure: str = ""  # why its save has failed; it then waits like one that has saved
+    is_unconfirmed: bool = False  # Its script has left the present save without saved().
+    has_quiet_thread: bool = False  # That thread is no daemon, so a move waits for its end.
     wrapper_exit_code: int | None = None  # set if SIGTERM has ended a shell above this process
 
     def send(self, message: str) -> None:
@@ -62,6 +64,7 @@ class SaveLinks:
         self._changed = threading.Condition()  # protects all fields below
         self._links: list[_Link] = []  # the open ones
         self._held: list[_Link] = []  # those that take part in the present save
+        self._is_move = False  # The workers end after the present save.
         self._exit_codes: dict[int, int] = {}  # by rank
         self._exited_after_save: set[int | None] = set()  # ranks that have exited with 0 in place of confirming
         self._deferring: list[Child] = []  # the processes that can defer SIGTERM
@@ -145,8 +148,9 @@ class SaveLinks:
         elif words == ["saving"]:
             link.state = _State.SAVING
         elif words == ["writing"]:
-            link.state = _State.WRITING
-        elif words == ["written"]:
+            link.state, link.is_unconfirmed, link.has_quiet_thread = _State.WRITING, True, False
+        elif words in (["quiet"], ["written"]):
+            link.has_quiet_thread = words == ["quiet"]
             arguments = (link, link.offer)
             threading.Thread(target=self._await_files, args=arguments, name="rallypoint-writes", daemon=True).start()
         elif words[:1] in (["saved"], ["failed"]):
@@ -165,6 +169,8 @@ class SaveLinks:
             with self._changed:
                 self._read_all()
                 if self._is_closed or link not in self._links or (link.state, link.offer) != (_State.WRITING, offer):
+                    return
+                if self._is_move and link.has_quiet_thread:  # "written" follows when that thread has ended.
                     return
                 if time.monotonic() >= written_at + _PAUSE_SECONDS:
                     link.state = _State.SAVED
@@ -255,11 +261,11 @@ class SaveLinks:
     def hold(self, number: int, seconds: float) -> int:
         """Keeps the workers from further calls, and returns their highest count. release() must follow in any case."""
         with self._changed:
-            self._held = []
+            self._held, self._is_move = [], False
             self.check()
             self._held = [link for link in self._links if link.rank in self._ranks]
             for link in self._held:
-                link.state, link.failure = _State.HELD, ""
+                link.state, link.failure, link.is_unconfirmed = _State.HELD, "", False
                 link.send(f"hold {number}")
 
             def late() -> list[_Link]:
@@ -270,12 +276,32 @@ class SaveLinks:
                 raise Refusal(f"rank {silent[0].rank} did not answer; it has ended, is stopped or keeps the GIL")
             return max(link.offer[1] for link in self._held)
 
-    def release(self, call: int) -> None:
-        """With 0, no save is due."""
+    def release(self, call: int, is_move: bool = True) -> None:
+        """With call 0, no save is due. Without `is_move`, the workers go on after the save, and so do their threads."""
         with self._changed:
+            self._is_move |= is_move  # expect_move() may have overtaken the agreement.
             for link in self._held:
                 link.state = _State.DUE if call else _State.FREE
                 link.send(f"release wait {call}")
+
+    def expect_move(self) -> None:
+        """Makes the present save one before a move, at any time after hold(). Any thread may call it.
+
+        A worker that has counted as saved although a thread that is no daemon still lives is then saving again.
+        """
+        with self._changed:
+            self._is_move = True
+            for link in self._held:
+                if link.state == _State.SAVED and link.is_unconfirmed and link.has_quiet_thread:
+                    link.state = _State.WRITING
+
+    def is_assumed(self) -> bool:
+        """True if a worker of the present save counts as saved without having called saved(). Ask before resume()."""
+        with self._changed:
+            return any(
+                (link.state == _State.SAVED and link.is_unconfirmed) or link.rank in self._exited_after_save
+                for link in self._held
+            )
 
     def has_exit_after_save(self) -> bool:
         with self._changed:

@@ -9,10 +9,12 @@
                        <--     saved                 The worker waits. If the job moves, the agent ends it here.
                        <--     failed REASON         In place of "saved".
                        <--     writing               In place of "saved", if the script has not confirmed its save.
+                       <--     quiet                 Its writers are quiet, but a thread that is no daemon lives.
                        <--     written               Its writers are done. The agent still looks for open files.
     continue           -->
 
-Agents of 0.3.0 leave out "wait", and get "saved" in place of the last two. A second connection begins with
+If the workers go on after the save, "quiet" counts like "written". Agents of 0.4.0 ignore it.
+Agents of 0.3.0 leave out "wait", and get "saved" in place of the last three. A second connection begins with
 "signals SECRET", and then belongs to deferral.py. Those agents close it, so nothing is deferred.
 
 The thread answers, because the training thread may wait in a collective for a rank that is held already.
@@ -32,7 +34,7 @@ from ..errors import Unavailable
 from .children import exempt_own_signals, include_children
 from .deferral import DEFERRAL
 from .sigterm_catcher import blocking
-from .writers import Writers
+from .writers import Progress, Writers
 
 VARIABLE = "RALLYPOINT_SAVES"  # the agent's abstract socket and a secret, with a colon between them
 MESSAGE_BYTES_MAX = 256
@@ -132,14 +134,19 @@ class SavePoint:
             with contextlib.suppress(AttributeError, OSError, ValueError):
                 stream.flush()
         self._send(message)
-        while message == "writing" and self._writers and not self._may_continue.wait(_POLL_SECONDS):
-            if self._writers.are_done():
-                self._send("written")
-                break
+        if message == "writing" and self._writers:
+            self._report_progress(self._writers)
         self._may_continue.wait()
         self._may_continue.clear()
         DEFERRAL.is_saving = False
         self._check_agent()
+
+    def _report_progress(self, writers: Writers) -> None:
+        reported = Progress.WRITING
+        while reported < Progress.WRITTEN and not self._may_continue.wait(_POLL_SECONDS):
+            if (progress := writers.look()) > reported:
+                self._send("quiet" if progress == Progress.QUIET else "written")
+                reported = progress
 
     def _make_special_call(self) -> bool:
         self._check_agent()

@@ -6,8 +6,11 @@ The agent sees open files. But a writer may not have opened its file yet, or may
 from __future__ import annotations
 
 import contextlib
+import dataclasses
+import enum
 import gc
 import importlib
+import os
 import sys
 import threading
 import time
@@ -17,7 +20,9 @@ from types import FrameType
 
 from .children import loader_pids
 
-_QUIET_SECONDS = 10.0  # A daemon thread or a child may never end. It counts until it has been quiet for so long.
+_QUIET_SECONDS = 10.0  # A thread or a child may never end. It is quiet if it does no more than a logger for so long.
+_LOGGER_BYTES = 1 << 20
+_LOGGER_CPU_SECONDS = 0.015  # Linux counts no bytes for send(), so only this shows an upload through a plain socket.
 _WAITS_FOR_WORK = {  # by module and function
     ("queue", "get"),
     ("queue", "put"),
@@ -29,16 +34,36 @@ _WAITS_FOR_WORK = {  # by module and function
 _POOL = "concurrent.futures.thread"
 
 
+class Progress(enum.IntEnum):
+    WRITING = 0
+    QUIET = 1  # All are quiet, but one is a thread that is no daemon, which Python would await before it exits.
+    WRITTEN = 2
+
+
+@dataclasses.dataclass
+class _Work:
+    bytes_moved: int = 0
+    cpu_seconds: float = 0.0
+
+
 def _read(path: Path) -> bytes:
     with contextlib.suppress(OSError):
         return path.read_bytes()
     return b""
 
 
+def _children_of(pid: int) -> set[int]:
+    with contextlib.suppress(OSError):
+        return {
+            int(child) for task in Path(f"/proc/{pid}/task").iterdir() for child in _read(task / "children").split()
+        }
+    return set()
+
+
 def _child_pids() -> set[int]:
     """Includes those that the fork server has started for this process."""
-    own = {int(pid) for task in Path("/proc/self/task").iterdir() for pid in _read(task / "children").split()}
-    return own | {child.pid for child in importlib.import_module("multiprocessing").active_children()}
+    started = importlib.import_module("multiprocessing").active_children()
+    return _children_of(os.getpid()) | {child.pid for child in started}
 
 
 def _functions(top: FrameType) -> list[tuple[object, str]]:
@@ -63,6 +88,25 @@ def _interval(thread: threading.Thread) -> float | None:
     return thread.interval if isinstance(thread, threading.Timer) else None
 
 
+def _work_of(threads: set[threading.Thread], children: set[int]) -> dict[int, _Work]:
+    """Covers all descendants of the children. The keys are the ids of threads and processes."""
+    pids = list(children)
+    for pid in pids:
+        pids += _children_of(pid)
+    # The times in /proc have steps of 10 ms. So these are the clocks of clock_getcpuclockid(), which Python lacks, and
+    # of pthread_getcpuclockid(), which may crash if the thread has ended.
+    work = {pid: _read_work(Path(f"/proc/{pid}"), ~pid << 3 | 2) for pid in pids}
+    ids = [thread.native_id for thread in threads if thread.native_id]
+    return work | {id_: _read_work(Path(f"/proc/self/task/{id_}"), ~id_ << 3 | 6) for id_ in ids}
+
+
+def _read_work(folder: Path, clock: int) -> _Work:
+    work = _Work(sum(map(int, _read(folder / "io").split()[1:4:2])))
+    with contextlib.suppress(OSError):  # It has just ended.
+        work.cpu_seconds = time.clock_gettime(clock)
+    return work
+
+
 class Writers:
     """Create it when the save begins."""
 
@@ -71,23 +115,29 @@ class Writers:
         # A timer that starts its own successor would be a new writer for ever.
         self._other_intervals = {*map(_interval, threading.enumerate())} - {None}
         self._other_pids = _child_pids()
-        self._activity: object = None
+        self._writers: tuple[set[threading.Thread], set[int]] = set(), set()  # at the last look
+        self._totals: dict[int, _Work] = {}  # likewise
         self._active_at = 0.0
+        self._recent = _Work()  # since _active_at
 
-    def are_done(self) -> bool:
+    def look(self) -> Progress:
         threads = _busy_threads() - self._other_threads
         threads = {thread for thread in threads if _interval(thread) not in self._other_intervals}
-        if not all(thread.daemon for thread in threads):
-            return False
-        folders = [Path(f"/proc/{pid}") for pid in _child_pids() - self._other_pids - loader_pids()]
-        folders = [folder for folder in folders if _read(folder / "cmdline")]  # A zombie has none.
-        folders += [Path(f"/proc/self/task/{thread.native_id}") for thread in threads]
-        activity = {folder: _megabytes_moved(folder) for folder in folders}
-        if activity != self._activity:
-            self._activity, self._active_at = activity, time.monotonic()
-        return not activity or time.monotonic() >= self._active_at + _QUIET_SECONDS
+        pids = _child_pids() - self._other_pids - loader_pids()
+        pids = {pid for pid in pids if _read(Path(f"/proc/{pid}/cmdline"))}  # A zombie has none.
+        if not threads and not pids:
+            return Progress.WRITTEN
+        self._add_work(_work_of(threads, pids))
+        has_worked = self._recent.bytes_moved >= _LOGGER_BYTES or self._recent.cpu_seconds >= _LOGGER_CPU_SECONDS
+        if has_worked or (threads, pids) != self._writers:
+            self._writers, self._recent, self._active_at = (threads, pids), _Work(), time.monotonic()
+        if time.monotonic() < self._active_at + _QUIET_SECONDS:
+            return Progress.WRITING
+        return Progress.WRITTEN if all(thread.daemon for thread in threads) else Progress.QUIET
 
-
-def _megabytes_moved(folder: Path) -> int:
-    """Counts what was read and written. The unit is so large that a logger counts as quiet."""
-    return sum(map(int, _read(folder / "io").split()[1:4:2])) >> 20
+    def _add_work(self, totals: dict[int, _Work]) -> None:
+        """The start of a process adds nothing, or a shell that logs in a loop with `sleep` would never be quiet."""
+        for id_ in totals.keys() & self._totals.keys():
+            self._recent.bytes_moved += max(0, totals[id_].bytes_moved - self._totals[id_].bytes_moved)
+            self._recent.cpu_seconds += max(0.0, totals[id_].cpu_seconds - self._totals[id_].cpu_seconds)
+        self._totals = totals
