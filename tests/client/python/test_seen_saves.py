@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 from cluster import wait_for
 from probed_workers import QUEUED, Start, start  # noqa: F401 (fixture)
-from rallypoint._agent import worker_watch
+from rallypoint._agent import worker_watch, writes
 from rallypoint._agent.ending_rule import WorkerState
 from rallypoint._agent.worker import Worker, ask, observe
 from rallypoint._agent.worker_watch import WorkerWatch
@@ -97,11 +97,33 @@ def test_logs_and_idle_files_are_no_saves(start: Start, code: str) -> None:
     assert looker(worker)().save == "" and worker.is_alive()
 
 
+@pytest.mark.parametrize(
+    ("system", "name", "kind"),
+    [
+        ("fuse.gcsfuse", "tmp8f3k", "UNKNOWN"),
+        ("fuse", "tmp8f3k", "UNKNOWN"),
+        ("fuse", "model.pt", "CHECKPOINT"),
+        ("ext4", "tmp8f3k", "CHECKPOINT"),
+    ],
+)
+def test_a_file_on_fuse_is_judged_without_its_content(
+    start: Start, monkeypatch: pytest.MonkeyPatch, system: str, name: str, kind: str
+) -> None:
+    device = os.stat(".").st_dev
+    mounts = "30 1 0:0 / /other rw - fuse.sshfs host rw\n"
+    mounts += f"31 1 {os.major(device)}:{os.minor(device)} / /data rw shared:5 - {system} bucket rw\n"
+    monkeypatch.setattr(writes, "_mounts", lambda _: mounts.encode())
+    worker, process = start(f"{WRITE}write('{name}', b'PK\\x03\\x04' + bytes(9000))")
+    process.stdout.readline()
+    files = Writes(worker.pid)
+    assert wait_for("the save", lambda: (seen := files.look()) and not seen.is_on_trial and seen, 60).kind == Kind[kind]
+
+
 def test_a_file_that_grows_as_slowly_as_metrics_never_passes_its_trial(start: Start) -> None:
     worker, process = start(WRITE + "write('losses', bytes(8))")
     process.stdout.readline()
-    writes = Writes(worker.pid)
-    while writing := writes.look():
+    files = Writes(worker.pid)
+    while writing := files.look():
         assert writing.is_on_trial
         time.sleep(0.05)
 

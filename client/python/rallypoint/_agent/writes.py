@@ -15,6 +15,7 @@ import stat
 import threading
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from .._worker import announcement
 from .processes import descendants
@@ -43,6 +44,8 @@ _ANNOUNCEMENT = re.compile(announcement.PREFIX + r"(\d+)-")
 # The beginnings of a ZIP archive as of torch.save(), of its older format, and of safetensors.
 _CHECKPOINT_HEAD = re.compile(rb'PK\x03\x04|\x80\x02\x8a\x0al\xfc|.{4}\0{4}\{"', re.DOTALL)
 _LINES = re.compile(rb"[^\0-\x06\x0e-\x1a\r\n]*[\r\n][^\0-\x06\x0e-\x1a]*")
+_FLAGS = re.compile(rb"^flags:\s*([0-7]+)", re.MULTILINE)  # in fdinfo
+_FUSE_DEVICE = re.compile(rb"^\d+ \d+ (\d+:\d+) .* - fuse(?:blk)?[. ]", re.MULTILINE)  # in mountinfo
 
 
 class Kind(enum.IntEnum):
@@ -55,7 +58,7 @@ class Kind(enum.IntEnum):
 
 
 def kind_of(path: str, head: bytes) -> Kind:
-    """`head` is the beginning of the file."""
+    """`head` is the beginning of the file. Without it, only the name decides."""
     name = os.path.basename(path).lower()
     if _CHECKPOINT_HEAD.match(head):
         return Kind.CHECKPOINT
@@ -109,13 +112,27 @@ def _open_files(pid: int) -> Iterator[tuple[str, str]]:
         for number in os.listdir(f"/proc/{pid}/fd"):
             link = f"/proc/{pid}/fd/{number}"
             with contextlib.suppress(OSError):
-                if (path := os.readlink(link)).startswith("/") and os.lstat(link).st_mode & stat.S_IWUSR:
+                if (path := os.readlink(link)).startswith("/") and _is_writable(pid, number):
                     yield link, path
 
 
-def _read_head(link: str) -> bytes:
-    with contextlib.suppress(OSError), open(link, "rb", buffering=0) as file:
-        return file.read(_HEAD_BYTES) or b""
+def _is_writable(pid: int, descriptor: str) -> bool:
+    """The mode of the link would say that too, but gVisor gives all links the same one."""
+    flags = _FLAGS.search(Path(f"/proc/{pid}/fdinfo/{descriptor}").read_bytes())
+    return flags is not None and int(flags[1], 8) & os.O_ACCMODE != os.O_RDONLY
+
+
+def _mounts(link: str) -> bytes:
+    """Returns the mounts of the process that has this link. They may differ from the agent's."""
+    return (Path(link).parents[1] / "mountinfo").read_bytes()
+
+
+def _read_head(link: str, device: int) -> bytes:
+    """Returns nothing on FUSE, where a read or a close() can publish half of the file, as gcsfuse does."""
+    with contextlib.suppress(OSError):
+        if b"%d:%d" % (os.major(device), os.minor(device)) not in _FUSE_DEVICE.findall(_mounts(link)):
+            with open(link, "rb", buffering=0) as file:
+                return file.read(_HEAD_BYTES) or b""
     return b""
 
 
@@ -175,8 +192,8 @@ class Writes:
         file, now = self._files.get((status.st_dev, status.st_ino)), time.monotonic()
         if file is None or file.path != path:
             age = max(0.0, time.time() - status.st_mtime)
-            return _File(path, kind_of(path, _read_head(link)), status, now - age, now)
+            return _File(path, kind_of(path, _read_head(link, status.st_dev)), status, now - age, now)
         if file.status.st_size < min(status.st_size, _HEAD_BYTES):
-            file.kind = kind_of(path, _read_head(link))
+            file.kind = kind_of(path, _read_head(link, status.st_dev))
         file.update(status, now)
         return file
