@@ -56,6 +56,15 @@ def _open(name: str, greeting: str) -> socket.socket:
     return link
 
 
+def has_agent_ended() -> bool:
+    """True if the agent's socket for this round is gone. Unlike a connection, the test does not wake the agent."""
+    if name := os.environ.get(VARIABLE, "").partition(":")[0]:
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as probe:
+            probe.bind("\0" + name)
+            return True
+    return False
+
+
 class SavePoint:
     """One thread of the script may use it at a time."""
 

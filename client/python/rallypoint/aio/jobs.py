@@ -19,7 +19,7 @@ from .._native import Message
 from .._reports import Reports, is_outage, log, reports_for
 from .._waiting import run
 from .._worker.announcement import announced_save
-from .._worker.save_point import POINT
+from .._worker.save_point import POINT, has_agent_ended
 from ..errors import FailedPrecondition, InvalidArgument, NotFound, RallypointError
 from ..keys import decode, encode_value
 from ._base import CLEANUP_SECONDS, Ready, is_interruption
@@ -278,9 +278,20 @@ class Job(Ready):
     async def _send_report(self, request: Message) -> None:
         try:
             await self._ask("Report", **request, attempt=await self._attempt())
+            is_own_job = self.node and self.id == os.environ.get("RALLYPOINT_RUN")
+            if is_own_job and (number := os.environ.get("RALLYPOINT_ROUND")) and has_agent_ended():
+                await self._check_round(number)
         except NotFound:
             if not self.node:  # A worker's run has no job if the cluster keeps too many.
                 raise
+
+    async def _check_round(self, number: str) -> None:
+        """The cluster accepts reports in an interrupted round, as its agents may return. An ended agent will not."""
+        news = await self._native.request(_RENDEZVOUS + "Watch", {"run": self.id, "round": number}, repeatable=True)
+        if news["broken"]:
+            raise FailedPrecondition(
+                f"attempt {self.attempt} of job {self.id} is over, and this worker's agent has ended: {news['cause']}"
+            )
 
     async def _begin_checkpoint(self, cause: str, for_ms: int) -> None:
         self._delivery.discard(_CHECKPOINT_END)
