@@ -3,10 +3,19 @@
 import pathlib
 import subprocess
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 from processes import Process
+from scenario_results import FOLDER, write_table
 from training import PYTHON, finds_plug_ins, python_environment
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    reports = [report for reports in terminalreporter.stats.values() for report in reports]
+    if any(getattr(report, "when", "") == "call" and "test_no_work_is_lost" in report.nodeid for report in reports):
+        terminalreporter.section(str(FOLDER / "table.md"))
+        terminalreporter.write(write_table())
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -3,11 +3,12 @@
 alone             The first node of an elastic job has a round of its own.
 ready.RANK        The worker has reached the moment.
 fault             The test asks for the fault.
-struck            The victim is about to raise, to be killed or to hang.
+struck            The victim is about to raise, to be killed, to hang, to wait or to spin.
 noticed           The fault has taken effect. A save ends only some seconds after this event.
 saving, saved     The writer has written its first bytes, or has completed the checkpoint.
 done.RANK         The worker has reached the end of its script.
 restarted.RANK    A worker has started after the fault.
+decided           It is certain which work the job has kept. Workers that have started after the fault then exit.
 keeps_sockets     A child of the victim holds its connections open.
 """
 

@@ -29,6 +29,7 @@ EMBEDDED = "rallypoint-embedded"
 # This is longer than the few seconds that an agent takes to end a worker, and far below the 30 s of torchrun's SIGTERM.
 SAVE_SECONDS = 8
 WAIT_SECONDS = 120
+_EXIT_SECONDS = 45  # Agents that outlast the save for so long usually wait for a node until join_timeout.
 _HEARTBEAT_SECONDS = 12  # the least that the plug-in allows; c10d has 15
 _SUSPENSION_SECONDS = 17
 _WORKER = pathlib.Path(__file__).with_name("scenario_worker.py")
@@ -94,6 +95,7 @@ class ScenarioJob:
             script=[*map(str, script), *scenario.variants.split()],
         )
         self.events = Events(folder)
+        self._exited_at: float | None = None  # when all agents were first seen to have exited
         self._victim_node = "a" if scenario.has("one_node") else "b"
         self._uploads = socket.create_server(("127.0.0.1", upload_port))
         threading.Thread(target=self._receive_upload, daemon=True).start()
@@ -121,14 +123,24 @@ class ScenarioJob:
             self._start_agent("c")
         self.wait("the end of the save", self._is_decided)
 
+    def wait_for_exit(self) -> tuple[float, bool]:
+        """Call it after run(). Returns the seconds since the fault, and whether all agents had exited by then."""
+        self.events.tell("decided")
+        deadline = time.monotonic() + _EXIT_SECONDS
+        self.wait("the exit of the agents", lambda: self._has_ended() or time.monotonic() >= deadline)
+        return (self._exited_at or time.time()) - self.events.get("fault")["time"], self._exited_at is not None
+
     def has_kept_workers(self) -> bool:
         """True if the first workers have finished the job."""
         has_succeeded = all(agent.poll() == 0 for agent in self.training.agents.values())
         return has_succeeded and {"done.0", "done.1"} <= self.events.in_order().keys() and not self._has_restarted()
 
     def wait(self, what: str, condition: Callable[[], object]) -> None:
-        # The pause saves CPU time, because many jobs wait at once.
-        wait_for(f"{self.backend}: {what}", lambda: condition() or time.sleep(0.1), WAIT_SECONDS)
+        def look() -> object:
+            self._has_ended()  # The agents may exit long before a child has saved.
+            return condition() or time.sleep(0.1)  # The pause saves CPU time, because many jobs wait at once.
+
+        wait_for(f"{self.backend}: {what}", look, WAIT_SECONDS)
 
     def wait_for_event(self, name: str) -> None:
         self.wait(f"the event {name}", lambda: self.events.get(name) or self._has_ended())
@@ -177,10 +189,14 @@ class ScenarioJob:
             self.training.agents[self._victim_node].terminate()
         else:
             self.wait_for_event("struck")
-        if not scenario.has("hang_timeout"):
+        if scenario.fault == "spins":
+            self.wait_for_event("saving")
+        elif not scenario.has("hang_timeout"):
             self.wait("the end of the victim", lambda: not self._is_alive("ready.1"))
         # A preempted agent keeps its seat while its own worker saves.
-        if self._is_ours and not (scenario.fault == "preempted" and scenario.has("one_node")):
+        # The failure of a worker that saves in its `except` block is reported only after that save.
+        keeps_round = scenario.fault == "spins" or (scenario.fault == "preempted" and scenario.has("one_node"))
+        if self._is_ours and not keeps_round:
             self.wait("the end of the round", self._is_round_over)
         if not self._is_ours and scenario.keeper is Keeper.NEITHER:
             # Otherwise a slow agent of c10d could keep the checkpoint by chance, and the test would demand it of ours.
@@ -223,7 +239,10 @@ class ScenarioJob:
         return bool(self.events.get("restarted.0") or self.events.get("restarted.1"))
 
     def _has_ended(self) -> bool:
-        return all(agent.poll() is not None for agent in self.training.agents.values())
+        """Also notes since when. A replacement may start after all other agents have exited."""
+        has_ended = all(agent.poll() is not None for agent in self.training.agents.values())
+        self._exited_at = (self._exited_at or time.time()) if has_ended else None
+        return has_ended
 
     def _receive_upload(self) -> None:
         with contextlib.suppress(OSError), self._uploads.accept()[0] as connection, connection.makefile("rb") as stream:

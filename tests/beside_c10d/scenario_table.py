@@ -4,6 +4,8 @@ Faults:
 
     raises, killed  The victim raises an exception, or gets SIGKILL.
     hangs           It stands still until a watchdog aborts it, as that of NCCL does.
+    times_out       It waits for rank 0 in a collective until that raises. The verdict blames rank 0.
+    spins           It uses the CPU for ever, so rank 0's collective raises. The verdict blames the victim.
     dies            Its agent and it get SIGKILL.
     preempted       Its agent gets SIGTERM.
     suspended       All processes of the job are stopped for longer than the heartbeat timeout, and then continued.
@@ -50,6 +52,11 @@ class Scenario:
 
     def has(self, variant: str) -> bool:
         return variant in self.variants.split()
+
+    @property
+    def blamed_rank(self) -> int | None:
+        """Only for the faults in which a collective reaches its timeout."""
+        return {"times_out": 0, "spins": 1}.get(self.fault)
 
     @property
     def has_next_round(self) -> bool:
@@ -106,6 +113,7 @@ SCENARIOS = [
     Scenario("except_block", "raises", BOTH),
     Scenario("except_block", "killed", BOTH, is_sample=True),
     Scenario("except_block", "hangs", BOTH),
+    Scenario("except_block", "spins", BOTH),
     Scenario("except_block", "dies", BOTH, "elastic restarts"),
     Scenario("except_block", "preempted", BOTH),
     Scenario("except_block", "suspended", BOTH, "restarts"),
@@ -125,6 +133,7 @@ SCENARIOS = [
     Scenario("evaluation", "raises", NEITHER, "restarts"),
     Scenario("evaluation", "killed", BOTH),
     Scenario("evaluation", "hangs", BOTH),
+    Scenario("evaluation", "times_out", BOTH),
     Scenario("evaluation", "dies", BOTH),
     # The plug-in begins the next round at once, while c10d notices the loss only in the next collective.
     Scenario("evaluation", "dies", C10D, "elastic"),

@@ -4,6 +4,7 @@ It is the same for both backends, except that it calls the job's methods only un
 """
 
 import contextlib
+import datetime
 import importlib.util
 import multiprocessing
 import os
@@ -34,6 +35,14 @@ def job() -> Any:
     return rallypoint.Job.current()
 
 
+def compute_for_a_tick() -> None:
+    """Takes a quarter of a core, because other scenarios run beside this one."""
+    end = time.thread_time() + 0.025
+    while time.thread_time() < end:
+        sum(range(10_000))
+    time.sleep(0.075)
+
+
 class Worker:
     def __init__(self) -> None:
         # The import takes most of a scenario's CPU time, so workers that need no torch make no such object.
@@ -43,13 +52,17 @@ class Worker:
         self.torch = torch
         self.writer = slow_checkpoints.Writer(FOLDER, SAVE_SECONDS)
         self.quick_writer = slow_checkpoints.Writer(FOLDER, 0)
+        self.group = None  # the default one
 
     def join(self) -> None:
         self.torch.distributed.init_process_group("gloo")
         self.reduce()
+        if FAULT in ("times_out", "spins"):  # The default group keeps its timeout, because a start may be slow.
+            self.group = self.torch.distributed.new_group(timeout=datetime.timedelta(seconds=WATCHDOG_SECONDS))
+            self.reduce()
 
     def reduce(self) -> None:
-        self.torch.distributed.all_reduce(self.torch.ones(1))
+        self.torch.distributed.all_reduce(self.torch.ones(1), group=self.group)
 
 
 class Saver(Worker):
@@ -125,11 +138,8 @@ class Saver(Worker):
     def evaluation(self) -> None:
         EVENTS.tell("ready.0")
         ticks_left = EVALUATION_TICKS
-        while ticks_left:  # It takes a quarter of a core, because other scenarios run beside it.
-            end = time.thread_time() + 0.025
-            while time.thread_time() < end:
-                sum(range(10_000))
-            time.sleep(0.075)
+        while ticks_left:
+            compute_for_a_tick()
             ticks_left -= bool(EVENTS.get("noticed"))
         self.torch_save()
 
@@ -153,7 +163,7 @@ class Victim(Worker):
             self._keep_sockets_open()
         EVENTS.tell("ready.1", round=ROUND, agent=os.getppid())
         EVENTS.wait("fault")
-        if FAULT in ("raises", "killed", "hangs"):
+        if FAULT in ("raises", "killed", "hangs", "times_out", "spins"):
             self._fail()
         EVENTS.wait("noticed")  # Only a suspended worker gets further.
         if MOMENT == "start":
@@ -175,6 +185,10 @@ class Victim(Worker):
             raise ValueError("loss is nan")
         if FAULT == "killed":
             signal.raise_signal(signal.SIGKILL)
+        if FAULT == "times_out":
+            self.reduce()
+        while FAULT == "spins":
+            compute_for_a_tick()
         if "hang_timeout" in VARIANTS and ROUND:
             job().report(1)  # The timeout counts from the first report, so a slow start cannot trigger it.
         time.sleep(IDLE_SECONDS if "hang_timeout" in VARIANTS else WATCHDOG_SECONDS)
@@ -203,7 +217,7 @@ def main() -> None:
         # At these moments no save is in progress, so the work is that the job goes on and writes its model.
         if RANK == 0 and MOMENT in ("start", "step"):
             Worker().quick_writer.save()
-        time.sleep(IDLE_SECONDS)
+        EVENTS.wait("decided")
     elif WORLD_SIZE == 1:
         EVENTS.tell("alone")
         time.sleep(IDLE_SECONDS)

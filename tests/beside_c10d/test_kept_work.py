@@ -1,6 +1,7 @@
 """Each scenario runs under PyTorch's c10d backend and under both of ours, which must keep whatever c10d keeps."""
 
 import pathlib
+import re
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -8,6 +9,7 @@ from contextlib import ExitStack, closing
 import pytest
 from cluster import Cluster
 from scenario_job import EMBEDDED, ScenarioJob
+from scenario_results import Result, forget, record
 from scenario_table import SCENARIOS, Keeper, Scenario
 
 ROWS = [
@@ -26,7 +28,6 @@ def test_no_work_is_lost(
     backend: str,
     make_cluster: Callable[[int], Cluster],
     loads: Callable[[pathlib.Path], bool],
-    figure: Callable[[str], None],
     tmp_path: pathlib.Path,
 ) -> None:
     work = {"checkpoint", "workers"} if scenario.fault == "suspended" else {"checkpoint"}
@@ -35,6 +36,13 @@ def test_no_work_is_lost(
         results = {"checkpoint": loads(job.checkpoint), "workers": job.has_kept_workers()}
         return {name for name in work if results[name]}
 
+    def run(job: ScenarioJob) -> tuple[float, bool]:
+        job.run()
+        return job.wait_for_exit()
+
+    recorded = [backend] if backend == EMBEDDED else [backend, "c10d"]
+    for name in recorded:
+        forget(scenario.name, name)
     with ExitStack() as stack:
         member = None if backend == EMBEDDED else make_cluster(1).nodes[0]
         plug_in = stack.enter_context(closing(ScenarioJob(scenario, tmp_path / "plug_in", backend, member)))
@@ -43,9 +51,10 @@ def test_no_work_is_lost(
         if member or scenario.keeper is Keeper.NEITHER:
             jobs.append(stack.enter_context(closing(ScenarioJob(scenario, tmp_path / "c10d", "c10d"))))
         with ThreadPoolExecutor() as pool:
-            list(pool.map(ScenarioJob.run, jobs))
+            exits = dict(zip((job.backend for job in jobs), pool.map(run, jobs)))
         kept = {job.backend: kept_by(job) for job in jobs}
-        figure(", ".join(f"{name} keeps {sorted(found)}" for name, found in kept.items()))
+        for name in recorded:
+            record(scenario.name, name, Result(sorted(kept[name]), *exits[name]))
         theirs, ours = kept.get("c10d", set() if scenario.keeper is Keeper.PLUG_IN else work), kept[backend]
         if scenario.keeper in (Keeper.BOTH, Keeper.C10D):
             assert theirs == work, f"the row proves nothing, because c10d has lost {sorted(work - theirs)}"
@@ -55,6 +64,10 @@ def test_no_work_is_lost(
             assert ours >= theirs, f"the plug-in has lost {sorted(theirs - ours)}, which c10d keeps"
         if scenario.keeper is Keeper.PLUG_IN:
             assert ours == work, "the plug-in has cut off a save that it promises to spare"
+        if scenario.blamed_rank is not None:
+            verdict = rf"rank {scenario.blamed_rank} on node \w, at scenario_worker.py"
+            assert re.search(verdict, plug_in.training.output()), "the row proves nothing without its verdict"
+            assert exits[backend][1], "the agents wait for a worker that will not save"
         # A job must not stay behind a completed save. But one that has written its final model needs no further round.
         if scenario.has_next_round and scenario.moment != "final_model":
             plug_in.wait_for_event("restarted.0")
