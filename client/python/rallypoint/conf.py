@@ -36,6 +36,7 @@ _LIGHTHOUSE_KEYS = {
 _OTHERS = {
     "node_name": "this node's identity over restarts; ranks hang on it (default: the host's name, and a number if it has several agents of the run)",
     "topology": "labels of where it is, widest first, with / between: fabric/rack/host",
+    "rank_order": "text (default): gpu10 gets its first rank before gpu9; numeric: after it, as with the current c10d",
     "job_key": "what must be equal for all who meet under this id; another job's agents are refused",
     "local_world_size": "workers on this node, for display (default: torchrun's --nproc_per_node)",
     "take_over": "true: whoever had this node's name before is known to be gone",
@@ -63,13 +64,13 @@ _OTHERS = {
     "user": "the user that the agent logs in as",
     "password_file": "file with that user's password",
     "timeout": "torchrun's own; not used",
-    "read_timeout": "of other backends; not used",
+    "read_timeout": "with rallypoint-embedded: seconds that a node waits for the listed hosts, if that is longer than join_timeout",
     "is_host": "with rallypoint-embedded and one host: whether this agent starts the member (default: if it runs on that host)",
     "member_dir": "with rallypoint-embedded: the place for the member's temporary folder (default: /dev/shm, or TMPDIR if that has more room)",
     "keep_alive_interval": "of c10d; times keep_alive_max_attempt, it can lengthen the default heartbeat_timeout",
     "keep_alive_max_attempt": "see keep_alive_interval",
 }
-_CHOICES = {"on_lost": ("stop", "continue", "peers"), "store": ("shared", "local"), "protocol": ("http", "https")}
+_CHOICES = {"on_lost": ("stop", "continue", "peers"), "store": ("shared", "local"), "protocol": ("http", "https"), "rank_order": ("text", "numeric")}
 # Keys of torch's own backends -> why they have no effect here.
 _IGNORED = {
     "close_timeout": "closing a run waits for no other node",

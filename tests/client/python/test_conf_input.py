@@ -22,6 +22,7 @@ def test_a_time_may_have_units(text: str, ms: int) -> None:
     [
         ({"stall_timeout": "10x"}, "is not a number"),
         ({"max_rounds_without_step": "101"}, "is not a whole number from 0 to 100"),
+        ({"rank_order": "natural"}, "is not one of text, numeric"),
         ({"stall_timout": "60"}, "Did you mean stall_timeout"),
         ({"check_command": "nvidia-smi --query-gpu=name", "memory.total --format": "csv"}, "A comma ends a value"),
     ],
