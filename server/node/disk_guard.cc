@@ -102,7 +102,7 @@ void DiskGuard::report_room() {
   own.set_is_disk_full(is_full());
   own.set_free_bytes(is_full() ? budget_.free_bytes >> 20 << 20 : 0);
   own.set_waits_for_room(wait_.has_value());
-  own.set_disk_bytes(is_ample ? 0 : budget_.total_bytes);
+  own.set_disk_bytes(is_ample ? 0 : budget_.nominal_bytes());
   own.set_room_bytes(is_ample ? 0 : room / step * step);
   own.set_applied(is_ample ? 0 : replica_.applied().value());
   admission_.update();

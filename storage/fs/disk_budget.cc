@@ -1,12 +1,27 @@
 #include "storage/fs/disk_budget.h"
 
 #include <filesystem>
+#include <utility>
 
 #include "raft/base/reason.h"
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::storage {
 namespace {
+
+/// Never destroyed, because threads may measure while the process exits.
+std::string& file_with_held_room() {
+  static auto* const file = new std::string;
+  return *file;
+}
+
+DiskBudget with_held_room(FileSystem& file_system, DiskBudget budget) {
+  if (file_with_held_room().empty()) return budget;
+  budget.holds_room = true;
+  if (const auto held = file_system.size_of_all(file_with_held_room()); held.is_ok())
+    budget.free_bytes += *held;
+  return budget;
+}
 
 std::string megabytes_down(uint64_t bytes) {
   return std::to_string(bytes / 1'000'000) + " MB";
@@ -26,12 +41,16 @@ Status lack_of_room(std::string message) {
   return {Code::kResourceExhausted, std::move(message), Reason::kDiskFull};
 }
 
+void DiskBudget::hold_room_in(std::string file) {
+  file_with_held_room() = std::move(file);
+}
+
 DiskBudget DiskBudget::of(FileSystem& file_system, const std::string& path) {
   for (std::filesystem::path at = path;; at = at.parent_path()) {
     const auto space = file_system.space(at.empty() ? "." : at.string());
     // ramfs and FUSE without statfs report no blocks at all.
     if (space.is_ok() && space->total_bytes != 0 && space->total_bytes < kUnknownBytes)
-      return {space->total_bytes, space->free_bytes};
+      return with_held_room(file_system, {space->total_bytes, space->free_bytes});
     if (space.status().code() != Code::kNotFound || !at.has_relative_path()) return {};
   }
 }

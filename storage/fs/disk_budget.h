@@ -11,6 +11,9 @@
 // it begins, and again for each piece. A small disk can afford only a small reserve, so its log and the
 // engine's files are smaller too.
 //
+// A member whose disk is meant for other programs holds its room in a file instead (hold_room_in()). That
+// file counts as free space, and the reserve is that of a small disk.
+//
 // It is a plain value, and any thread may take a measurement.
 #pragma once
 
@@ -42,6 +45,12 @@ Status lack_of_room(std::string message);
 struct DiskBudget {
   /// A disk that reports no size counts as large and empty.
   static constexpr uint64_t kUnknownBytes = uint64_t{1} << 60;
+  /// The reserve of a process that holds its room in a file, unless the disk's is smaller.
+  static constexpr uint64_t kHeldReserveBytes = 8 << 20;
+
+  /// Applies to all later measurements of this process. Call it before other threads measure. The caller
+  /// keeps the file allocated. An empty path restores the default.
+  static void hold_room_in(std::string file);
 
   /// Measures the disk that holds the path, or would hold it.
   static DiskBudget of(FileSystem& file_system, const std::string& path);
@@ -50,11 +59,16 @@ struct DiskBudget {
 
   uint64_t total_bytes = kUnknownBytes;
   uint64_t free_bytes = kUnknownBytes;
+  bool holds_room = false;
 
   [[nodiscard]] bool is_known() const { return total_bytes != kUnknownBytes; }
 
+  /// The size from which the reserve follows. Other members compute this member's reserve from it.
+  [[nodiscard]] uint64_t nominal_bytes() const {
+    return holds_room ? std::min(total_bytes, 3 * kHeldReserveBytes) : total_bytes;
+  }
   [[nodiscard]] uint64_t reserve_bytes() const {
-    return std::min(std::clamp<uint64_t>(total_bytes / 10, 32 << 20, 512 << 20), total_bytes / 3);
+    return std::min(std::clamp<uint64_t>(nominal_bytes() / 10, 32 << 20, 512 << 20), nominal_bytes() / 3);
   }
   /// A full disk has room again with this much. The gap keeps it from changing back and forth.
   [[nodiscard]] uint64_t resume_bytes() const { return reserve_bytes() + reserve_bytes() / 8; }

@@ -31,7 +31,7 @@ def test_one_of_the_agents_on_the_host_starts_the_member_when_its_name_is_known(
     with open(job.folder / "hosts", "a") as file:
         file.write("10.9.0.97 late.example\n")
     job.next_workers(3)
-    assert int(job.run("a", "du -sm /dev/shm").split()[0]) < 16  # These files take memory.
+    assert int(job.run("a", "du -sm /dev/shm").split()[0]) < 48  # These files take memory; 32 MiB are spare.
     assert (len(job.members("a")), job.members("b")) == (1, [])
     assert {address for address in member_addresses(job, "a") if "127.0.0.1" not in address} <= {
         "0.0.0.0:29400",
@@ -46,6 +46,17 @@ def test_a_small_shared_memory_is_left_to_the_workers(job: LanJob) -> None:
     job.next_workers(1)
     assert [folder.parent for folder in job.member_folders("a")] == [job.folder / "a"]
     job.finish()
+
+
+def test_the_member_takes_writes_while_the_workers_leave_no_shared_memory(job: LanJob) -> None:
+    job.start("a", "--rdzv_endpoint=a")
+    job.next_workers(1)
+    job.run("a", "fallocate -l $(df -B1 --output=avail /dev/shm | tail -1) /dev/shm/batches")
+    wait_for("the member frees room", lambda: int(job.run("a", "stat -f -c %a /dev/shm")) > 0, 30)
+    put = f"head -c 300000 /dev/urandom | {find_binary()} put --endpoints=a:29400 key$number"
+    job.run("a", f"for number in $(seq 20); do {put}; done")
+    job.finish()
+    assert "is full" not in job.output()
 
 
 def test_an_endpoint_that_matches_no_node_is_named(job: LanJob) -> None:

@@ -7,6 +7,7 @@
 //   - It recovers a lost quorum by itself when all members answer, because it has no operator.
 //   - Its clients' writes wait for cluster version 7, so that the first round has all features.
 //   - Its buffers and preallocated files are small, because its folder is usually in memory.
+//   - Its reserve is small, and it allocates its room at the start (server/lifecycle/member/disk_watcher.h).
 //
 // The flag sets the cluster token, whose hash every member already tells its peers.
 #pragma once
@@ -22,7 +23,7 @@ namespace rallypoint::server {
 inline constexpr std::string_view kEmbeddedToken = "embedded in the agents of a training job";
 /// Only a folder with such a name is ever removed.
 inline constexpr std::string_view kEmbeddedFolderPrefix = "rallypoint-embedded-";
-/// The largest memtable, segment of the log, and spare file.
+/// The largest memtable, and the largest segment of the log.
 inline constexpr uint64_t kEmbeddedFileBytes = 2 << 20;
 
 inline bool is_embedded(const Options& options) {

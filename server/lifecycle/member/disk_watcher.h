@@ -3,6 +3,10 @@
 // The spare file holds space that the member gives to itself when another program has filled the disk, so
 // that it can still start, delete and compact. Only a disk with little free space has one.
 //
+// An embedded member shares /dev/shm with its job's loaders, which may fill it. So it always has a spare
+// file, which counts as free space. It takes from that file what it needs, and fills the file up when there
+// is room.
+//
 // Owned by the Node. It has a thread of its own, because a disk that hangs must not block the node loop.
 #pragma once
 
@@ -17,6 +21,8 @@
 
 namespace rallypoint::server {
 
+/// Makes the spare file that of an embedded member. Call it before other threads measure the disk.
+void hold_room_in_spare_file(const std::string& data_dir);
 void release_spare_file(const std::string& data_dir);
 /// Deletes the spare file if the disk has too little room for a start.
 void release_spare_file_if_needed(const std::string& data_dir);
@@ -24,18 +30,18 @@ void release_spare_file_if_needed(const std::string& data_dir);
 class DiskWatcher {
  public:
   /// `measure_disk` is called on any thread, and for the first time before this returns.
-  DiskWatcher(std::string data_dir, uint64_t spare_bytes_max,
-              std::function<storage::DiskBudget()> measure_disk);
+  DiskWatcher(std::string data_dir, std::function<storage::DiskBudget()> measure_disk);
   DiskWatcher(const DiskWatcher&) = delete;
   ~DiskWatcher();
 
  private:
   /// Returns the time until the next measurement.
   Duration measure();
+  void keep_spare_file(const storage::DiskBudget& disk) const;
+  void keep_held_room(const storage::DiskBudget& disk) const;
   void run(Duration pause);
 
   const std::string data_dir_;
-  const uint64_t spare_bytes_max_;
   const std::function<storage::DiskBudget()> measure_disk_;
   uint64_t last_free_bytes_ = UINT64_MAX;
   uint64_t calm_measurements_ = 0;

@@ -145,8 +145,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   member_->loop().mailbox().set_waker([&executor = shared_->executor()] {
     if (!executor.is_attached_thread()) executor.post([] {});
   });
-  disk_watcher_ = std::make_unique<DiskWatcher>(options_.data_dir, is_embedded(options_) ? kEmbeddedFileBytes : UINT64_MAX,
-                                                [this] { return member_->measure_disk(); });
+  disk_watcher_ = std::make_unique<DiskWatcher>(options_.data_dir, [this] { return member_->measure_disk(); });
 }
 
 MemberNetwork Node::network() {

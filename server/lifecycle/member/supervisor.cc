@@ -73,6 +73,7 @@ Supervisor::Supervisor(const Options& options, storage::FileSystem& fs, const Me
       wakeups_(::eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {
   RALLY_CHECK(signals_ >= 0 && wakeups_ >= 0, "errno", errno);
   release_spare_file_if_needed(options.data_dir);
+  if (is_embedded(options)) hold_room_in_spare_file(options.data_dir);
   read_size();
 }
 

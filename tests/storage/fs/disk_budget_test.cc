@@ -41,6 +41,20 @@ TEST(DiskBudget, ASmallStateCanBeSavedFromAFullDisk) {
   EXPECT_FALSE(budget.check(DiskUse::kDeferrable, "a backup", 5 << 20).is_ok());
 }
 
+TEST(DiskBudget, HeldRoomCountsAsFreeAndHasASmallReserve) {
+  MemoryFileSystem files;
+  files.set_capacity(uint64_t{2} << 30);
+  const auto file = files.open("spare", FileSystem::Mode::kCreate);
+  ASSERT_TRUE(file.is_ok() && (*file)->truncate(1 << 20).is_ok());
+  const DiskBudget usual = DiskBudget::of(files, "data");
+  DiskBudget::hold_room_in("spare");
+  const DiskBudget held = DiskBudget::of(files, "data");
+  DiskBudget::hold_room_in("");
+  EXPECT_EQ(held.free_bytes, usual.free_bytes + (1 << 20));
+  EXPECT_EQ(held.reserve_bytes(), 8U << 20);
+  EXPECT_EQ(DiskBudget{held.nominal_bytes()}.reserve_bytes(), 8U << 20) << "as other members compute it";
+}
+
 TEST(DiskBudget, ReleasedClientsRecognizeItsSentence) {
   const std::string text = DiskBudget{200 << 20, 10 << 20}.describe_need("/data", 36 << 20);
   EXPECT_EQ(text, "the disk of /data is full: 10 MB are free, and it needs 38 MB");

@@ -18,15 +18,15 @@ _PREFIX = "rallypoint-embedded-"  # as in server/common/config/embedded.h
 _SHARED_MEMORY = "/dev/shm"
 _AMPLE_BYTES = 1 << 30
 _FIRST_BYTES = 32 << 20
+_RESERVE_BYTES = 8 << 20  # as in storage/fs/disk_budget.h
 
 
 def _room(place: str) -> int:
-    """Returns what a member may write there. It keeps a reserve (storage/fs/disk_budget.h)."""
+    """Returns what a member may write there."""
     with contextlib.suppress(OSError):
         if os.access(place, os.W_OK | os.X_OK):
             usage = shutil.disk_usage(place)
-            reserve = min(max(usage.total // 10, 32 << 20), 512 << 20, usage.total // 3)
-            return usage.free - reserve if usage.total else _AMPLE_BYTES
+            return usage.free - _RESERVE_BYTES if usage.total else _AMPLE_BYTES
     return 0
 
 
