@@ -6,6 +6,7 @@
 
 #include "raft/base/known_texts.h"
 #include "raft/base/reason.h"
+#include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
 
@@ -44,6 +45,11 @@ Outcome failed_or_too_old(const Context& c, const Status& status, std::string_vi
   // The member names the RPC, which the user has not typed.
   const std::string_view needs = known_texts::version_needed_by_rpc(status.message());
   return {kExitError, needs.empty() ? status.message() : fmt::format("{}{}", command, needs), kUpgrade};
+}
+
+void warn_of_assumed_save(Context& c, const std::string& job) {
+  c.err << "Warning: the save of job " << visible(job)
+        << " is only assumed, because a worker did not call job.saved().\n";
 }
 
 }  // namespace rallypoint::client::cli

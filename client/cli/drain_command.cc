@@ -38,7 +38,8 @@ struct DrainOptions {
 struct JobMove {
   uint64_t round = 0;  ///< the last one in which it had a seat there
   bool has_left = false;
-  bool has_saved = false;  ///< This and the next one are set when it has left.
+  bool has_saved = false;  ///< This and the next two are set when it has left.
+  bool is_save_assumed = false;
   std::string cause;
 };
 
@@ -182,6 +183,7 @@ void print_job_move(Context& c, const std::string& job, const JobMove& move) {
     fmt::print(c.out, "Job {} has moved off the drained nodes without a planned save{}{}\n", visible(job),
                move.cause.empty() ? "." : ": ", visible(move.cause));
   c.out.flush();
+  if (move.is_save_assumed) warn_of_assumed_save(c, job);
 }
 
 /// Reports the jobs that have left since the last call. Returns what is still awaited, or an empty text.
@@ -199,6 +201,7 @@ Result<std::string> follow_moves(Context& c, DrainResult& result) {
     move.has_left = true;
     move.cause = *cause;
     move.has_saved = known_texts::is_move_after_save(*cause);
+    move.is_save_assumed = known_texts::is_move_after_assumed_save(*cause);
     if (!c.printer.is_json()) print_job_move(c, job, move);
   }
   // Without its drain, a node would be awaited for ever, or be called free although it can get a seat.
@@ -251,9 +254,9 @@ void print_drain_json(Context& c, const DrainPlan& plan, const std::optional<Dra
   if (result) {
     Words jobs;
     for (const auto& [job, move] : result->moves)
-      jobs.push_back(fmt::format(R"({{"job":{},"round":"{}","left":{},"saved":{},"cause":{}}})",
+      jobs.push_back(fmt::format(R"({{"job":{},"round":"{}","left":{},"saved":{},"assumed":{},"cause":{}}})",
                                  json_quoted(job), move.round, move.has_left, move.has_saved,
-                                 json_quoted(move.cause)));
+                                 move.is_save_assumed, json_quoted(move.cause)));
     fmt::print(c.out, R"(,"result":{{"changed":{},"free":{},"jobs":[{}]}})", json_names(result->changed),
                result->is_free, fmt::join(jobs, ","));
   }

@@ -75,11 +75,15 @@ Outcome save_job(Context& c, const SaveOptions& options) {
   }
   v1::RunResponse response = *begun;
   const Outcome outcome = options.no_wait ? Outcome{} : await_save(c, *response.mutable_run());
-  if (c.printer.is_json())
+  if (c.printer.is_json()) {
     c.out << rally_json(response) << '\n';
-  else if (outcome.code == kExitOk)
+  } else if (outcome.code == kExitOk) {
     fmt::print(c.out, "All workers of job {} {}.\n", visible(request.run()),
                options.no_wait ? "are asked to save" : "have saved");
+    const v1::SaveState& save = response.run().save();
+    if (!options.no_wait && save.assumed_number() >= save.saved_number())
+      warn_of_assumed_save(c, request.run());
+  }
   return outcome;
 }
 
@@ -96,7 +100,8 @@ std::vector<Command> save_commands() {
   return {
       {"job save", "<job>", "Asks all workers of a job for a checkpoint.",
        "The script must call job.should_save() in each step. All workers save at one step, and then go on. "
-       "The exit code is 1 if the save is called off.",
+       "The exit code is 1 if the save is called off. It warns if the save is only assumed, because a worker "
+       "did not call job.saved().",
        "rallypoint job save train-7 --reason='before the network test'", declare_job_save, "Jobs"}};
 }
 

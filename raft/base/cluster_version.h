@@ -26,7 +26,7 @@ enum class ClusterVersion : uint32_t {
   k5 = 5,  ///< quotas, limits on what is kept, verdicts, Lighthouses, backups in etcd's format
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
   k7 = 7,  ///< a member's --compat in its commands, full and damaged disks, holds, interrupted rounds
-  k8 = 8,  ///< runs that stay while they hold a round back, renewals that the leader answers
+  k8 = 8,  ///< runs that stay while they hold a round back, renewals that the leader answers, assumed saves
 };
 
 inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k8;
@@ -133,6 +133,9 @@ inline constexpr ClusterVersion kInterruptions = ClusterVersion::k7;
 inline constexpr ClusterVersion kAgentTraits = ClusterVersion::k7;
 /// A recovery or a restore ends the rounds whose tokens it makes invalid.
 inline constexpr ClusterVersion kRefoundedRounds = ClusterVersion::k7;
+/// A run records that a save is only assumed, and repeats it if it was not agreed on for the move that
+/// follows.
+inline constexpr ClusterVersion kAssumedSaves = ClusterVersion::k8;
 
 // Causes and blame
 /// A round records how it ended, and later reports may correct that.

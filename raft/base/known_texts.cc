@@ -129,6 +129,14 @@ Reason reason_of_error(Code code, std::string_view text) {
   return code == Code::kFailedPrecondition ? look_up(kFailedPreconditionTexts, text) : Reason::kNone;
 }
 
+bool is_move_with_outcome(std::string_view cause, std::string_view outcome) {
+  // After these words comes a user's text, which may end in any way.
+  for (const char* other : {"a worker on node *", "the workers hang: *", "the job has ended: *",
+                            "node * left: *", "*; meanwhile *", "*; nothing was saved: *"})
+    if (matches(cause, other)) return false;
+  return cause.ends_with(outcome);
+}
+
 }  // namespace
 
 Status received_error(Code code, std::string text, std::string_view reason) {
@@ -184,11 +192,11 @@ bool matters_to_restore(std::string_view warning) {
 }
 
 bool is_move_after_save(std::string_view cause) {
-  // After these words comes a user's text, which may end in any way.
-  for (const char* other : {"a worker on node *", "the workers hang: *", "the job has ended: *",
-                            "node * left: *", "*; meanwhile *", "*; nothing was saved: *"})
-    if (matches(cause, other)) return false;
-  return cause.ends_with("; all workers saved first");
+  return is_move_with_outcome(cause, "; all workers saved first") || is_move_after_assumed_save(cause);
+}
+
+bool is_move_after_assumed_save(std::string_view cause) {
+  return is_move_with_outcome(cause, "; the save is assumed, because a worker did not call job.saved()");
 }
 
 bool is_end_of_round(std::string_view save_failure) {

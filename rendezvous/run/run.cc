@@ -118,6 +118,12 @@ Status Run::loaded() {
   return Status::ok();
 }
 
+bool Run::drop_version_8_fields() {
+  if (context_.has(since::kAssumedSaves) || !saves_.drop_assumed_saves()) return false;
+  row_changed_ = true;
+  return true;
+}
+
 bool Run::drop_version_7_fields() {
   if (context_.has(since::kHolds)) return false;
   const bool must_settle = roster_.counts().holding != 0 || interruptions_.is_interrupted();
@@ -188,9 +194,11 @@ bool Run::drop_unknown_fields() {
 }
 
 bool Run::drop_newer_fields() {
+  const bool had_version_8_fields = drop_version_8_fields();
   const bool had_version_7_fields = drop_version_7_fields();
   const bool had_version_6_fields = drop_version_6_fields();
-  const bool had_later_fields = drop_version_5_fields() || had_version_6_fields || had_version_7_fields;
+  const bool had_later_fields =
+      drop_version_5_fields() || had_version_6_fields || had_version_7_fields || had_version_8_fields;
   if (context_.has(since::kProvisionalCauses)) return had_later_fields;
   const size_t bytes = row_.ByteSizeLong();
   causes_.clear_end();

@@ -161,6 +161,8 @@ class Run {
   bool drop_version_6_fields();
   /// The same for a downgrade to version 6.
   bool drop_version_7_fields();
+  /// The same for a downgrade to version 7.
+  bool drop_version_8_fields();
   /// Applies the drains by the rule of the cluster version in force. True if a row changed.
   bool match_drains_again();
   /// From cluster version 6 on, removes the unknown fields that earlier versions have stored with a node or a

@@ -329,6 +329,7 @@ Status RunBook::load(const storage::EngineView& view) {
     if (version_ < since::kPlannedMoves) world_.drains.erase_all(rows_, digest_);
     for (auto& named : runs_) {
       yield_point();
+      if (named.second.run->drop_version_8_fields()) changed(named);
       if (named.second.run->drop_version_7_fields()) changed(named);
       if (named.second.run->drop_version_6_fields()) changed(named);
       if (named.second.run->drop_version_5_fields()) changed(named);

@@ -11,6 +11,10 @@
 //
 // A move is wanted if a node was told to stop, a seated node is drained, or newcomers wait. If its save is
 // called off, the move happens without one.
+//
+// An agent assumes the save of a worker that does not call saved(), when its writers seem to be done. It
+// waits less for them if it was told that the workers go on. No move may rely on such a save, so a second one
+// begins.
 #include "rendezvous/run/run_saves.h"
 
 #include <algorithm>
@@ -24,6 +28,8 @@ namespace {
 
 /// The workers of the nodes that have offered stand still meanwhile, so this time is short.
 constexpr int64_t kAgreeMs = 10'000;
+/// The command line recognizes it (raft/base/known_texts.cc).
+constexpr const char* kAssumedSaveText = "the save is assumed, because a worker did not call job.saved()";
 
 }  // namespace
 
@@ -69,6 +75,7 @@ Result<AfterEvent> RunPlannedSaves::take_offer(const v1::AgreeRequest& request) 
   save.set_phase(v1::SaveState::SAVING);
   save.set_agreed_number(save.number());
   save.set_agreed_call(save.highest_calls() + 1);
+  save.set_workers_go_on(context_.has(since::kAssumedSaves) && move_cause().empty());
   save.set_deadline_us(context_.now_us() + save.save_ms() * 1000);
   save.clear_answers();
   context_.wake_run();
@@ -84,21 +91,30 @@ Result<bool> RunPlannedSaves::take_confirmation(const v1::ConfirmRequest& reques
   roster_.edit(record, [&](v1::Member& row) { row.set_confirmed_save(request.save()); });
   v1::SaveState& save = *row_.mutable_save();
   if (request.has_exit()) save.set_has_exit(true);
+  if (request.is_assumed() && context_.has(since::kAssumedSaves)) save.set_assumed_number(save.number());
   save.set_answers(save.answers() + 1);
   return save.answers() >= round_->nodes();
 }
 
 std::optional<RoundBreak> RunPlannedSaves::complete_save() {
   end_save(v1::SaveState::SAVED, "");
-  row_.mutable_save()->set_saved_number(row_.save().number());
-  if (!move_cause().empty()) return move_break("all workers saved first");
-  if (!row_.save().has_exit()) {
-    end_checkpoint("all workers have saved; " + row_.save_cause());
-    return std::nullopt;
+  v1::SaveState& save = *row_.mutable_save();
+  save.set_saved_number(save.number());
+  const bool is_assumed = save.assumed_number() == save.number();
+  const std::string move = move_cause();
+  // Workers that have exited cannot save again.
+  const bool must_repeat = is_assumed && save.workers_go_on() && !save.has_exit();
+  if (!move.empty() && !must_repeat)
+    return move_break(is_assumed ? kAssumedSaveText : "all workers saved first");
+  if (save.has_exit()) {
+    // The script takes each save for a move. Its exit code 0 does not mean that it has finished.
+    const std::string outcome = is_assumed ? std::string("workers exited after a save; ") + kAssumedSaveText
+                                           : "workers exited after they had saved";
+    return RoundBreak{outcome + "; " + row_.save_cause(), "", v1::RoundEnd::ASKED, /*is_planned=*/true};
   }
-  // The script takes each save for a move. Its exit code 0 does not mean that it has finished.
-  return RoundBreak{"workers exited after they had saved; " + row_.save_cause(), "", v1::RoundEnd::ASKED,
-                    /*is_planned=*/true};
+  end_checkpoint((is_assumed ? kAssumedSaveText : "all workers have saved") + ("; " + row_.save_cause()));
+  if (!move.empty()) begin_save(move);
+  return std::nullopt;
 }
 
 std::optional<RoundBreak> RunPlannedSaves::settle_save() {
@@ -166,10 +182,12 @@ Answer RunPlannedSaves::ask_agree(const v1::AgreeRequest& request) const {
                : Answer::log();
   }
   v1::AgreeResponse response;
-  if (request.save() == save.agreed_number())
+  if (request.save() == save.agreed_number()) {
     response.set_call(save.agreed_call());
-  else if (request.save() == save.number())
+    response.set_workers_go_on(save.workers_go_on());
+  } else if (request.save() == save.number()) {
     response.set_failure(row_.save_failure());
+  }
   return Answer::done(response.SerializeAsString());
 }
 
@@ -184,7 +202,16 @@ Answer RunPlannedSaves::ask_confirm(const v1::ConfirmRequest& request) const {
                : Answer::log();
   v1::ConfirmResponse response;
   if (request.save() == row_.save().number()) response.set_failure(row_.save_failure());
+  if (context_.has(since::kAssumedSaves) && is_saving() && request.save() < row_.save().number())
+    response.set_next_save(row_.save().number());
   return Answer::done(response.SerializeAsString());
+}
+
+bool RunPlannedSaves::drop_assumed_saves() {
+  if (row_.save().assumed_number() == 0 && !row_.save().workers_go_on()) return false;
+  row_.mutable_save()->clear_assumed_number();
+  row_.mutable_save()->clear_workers_go_on();
+  return true;
 }
 
 bool RunPlannedSaves::drop_saves() {

@@ -36,7 +36,8 @@ class RunPlannedSaves {
   /// Takes a node's confirmation. After the last one it returns true, and complete_save() must follow. Fails
   /// if the round is over for that node.
   Result<bool> take_confirmation(const v1::ConfirmRequest& request);
-  /// Ends a save that all nodes have confirmed. Returns the end of the round if one follows.
+  /// Ends a save that all nodes have confirmed. Returns the end of the round if one follows. Begins another
+  /// save if a move is wanted that cannot rely on this one.
   [[nodiscard]] std::optional<RoundBreak> complete_save();
   /// Calls a late save off, and begins the save for a drain or a resize.
   /// Returns the end of the round if a drain cannot wait for a save.
@@ -52,6 +53,8 @@ class RunPlannedSaves {
   [[nodiscard]] Answer ask_agree(const v1::AgreeRequest& request) const;
   /// Waits until all nodes have saved, or the save is called off.
   [[nodiscard]] Answer ask_confirm(const v1::ConfirmRequest& request) const;
+  /// For a downgrade to cluster version 7 or lower. True if the run changed.
+  bool drop_assumed_saves();
   /// For a downgrade to cluster version 5 or lower. True if the run or a node changed.
   bool drop_saves();
 

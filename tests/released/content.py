@@ -242,6 +242,15 @@ def write_version_7(node: Node) -> None:
         store(node, "APPEND", ["all"], [part * 5000], run="appends")
 
 
+def write_version_8(node: Node) -> None:
+    """A save that is only assumed, and after which the workers go on."""
+    join(node, "assumed", "u", config={**PATIENT, "min_nodes": 1}, agrees_on_saves=True)
+    call(node, "/rendezvous/save", {"run": "assumed"})
+    save = {"run": "assumed", "node": "u", "round": 1, "save": 1}
+    call(node, "/rendezvous/agree", {**save, "calls": 10, "save_ms": DAY_MS})
+    call(node, "/rendezvous/confirm", {**save, "is_assumed": True})
+
+
 def write(node: Node, version: int) -> None:
     """`version` is the member's cluster version."""
     write_v2(node)
@@ -253,6 +262,8 @@ def write(node: Node, version: int) -> None:
         write_version_6(node)
     if version >= 7:
         write_version_7(node)
+    if version >= 8:
+        write_version_8(node)
     # Last, since nothing more can be put: an alarm that somebody raised.
     V3(node).post("/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": "NOSPACE"})
 
@@ -381,6 +392,8 @@ def ask(node: Node) -> dict[str, Any]:
         ask_version_6(ask)
     if any(job["id"] == "held" for job in ask.answers["/jobs/list {}"]["jobs"]):
         ask_version_7(ask)
+    if any(job["id"] == "assumed" for job in ask.answers["/jobs/list {}"]["jobs"]):
+        ask.rally("/rendezvous/describe", run="assumed")
     ask.v3("/kv/put", {"key": encode("next"), "value": encode("x")})
     ask.file("next v2 index", node.put("/next", "x").json)
     ask.file("next attempt", meet(node, "next", "n", {"min_nodes": 1})["attempt"])

@@ -53,10 +53,10 @@ class SavingJob(ScriptedJob):
             assert refusal and "is over" in error.message
         return save
 
-    def confirm(self, save: int) -> None:
+    def confirm(self, save: int, **fields: bool) -> None:
         def confirm_on(agent: str) -> None:
             try:
-                assert self.ask("confirm", node=agent, round=self.round, save=save) == {}
+                assert self.ask("confirm", node=agent, round=self.round, save=save, **fields) == {}
             except RallyError as error:
                 assert "is over" in error.message  # The job moves.
 

@@ -220,6 +220,27 @@ def test_a_list_has_more_drains_than_a_page_and_blamed_nodes(member: Node, cli: 
     assert len(listed) == 1201 and listed["bad"] == {"name": "bad", "state": "absent", "jobs": [], "blamed": 1}
 
 
+def test_an_assumed_save_gets_a_warning_and_leaves_stdout_as_it_is(member: Node, cli: Cli) -> None:
+    warning = "Warning: the save of job train is only assumed, because a worker did not call job.saved().\n"
+    job = running_job(member, "train", "a", "b")
+    for is_assumed in (True, False):
+        command = cli.start("job", "save", "train")
+        job.confirm(job.agree(), is_assumed=is_assumed)
+        code, out, errors = ended(command)
+        assert (code, out, warning in errors) == (0, "All workers of job train have saved.\n", is_assumed)
+    assert cli.ok("job", "history", "train").count("the save is assumed, because a worker did not call") == 1
+
+    drains = [cli.start("node", "drain", node, "--yes", "-w", form) for node, form in (("a", "simple"), ("b", "json"))]
+    wait_for("both drains", lambda: set(states(cli).values()) == {"draining"}, 30)
+    job.confirm(job.agree(), is_assumed=True)
+    job.stand_by("a")
+    job.stand_by("b")
+    code, out, errors = ended(drains[0])
+    assert code == 0 and "All its workers saved first." in out and warning in errors
+    (move,) = json.loads(ended(drains[1])[1])["result"]["jobs"]
+    assert move["saved"] and move["assumed"]
+
+
 def test_job_save_tells_the_outcome_and_moves_nothing(member: Node, cli: Cli) -> None:
     job = running_job(member, "train", "a", "b")
     command = cli.start("job", "save", "train", "--reason=a test of the network")

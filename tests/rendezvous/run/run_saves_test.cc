@@ -84,6 +84,17 @@ class RunSaves : public ::testing::Test, public Story {
   Answer confirm(const std::string& name) {
     return send(Kind::kConfirm, about_save<v1::ConfirmRequest>(name, round(), save().number()));
   }
+  Answer assume(const std::string& name, bool has_exit = false) {
+    auto request = about_save<v1::ConfirmRequest>(name, round(), save().number());
+    request.set_is_assumed(true);
+    request.set_has_exit(has_exit);
+    return send(Kind::kConfirm, request);
+  }
+  /// Returns whether the nodes are told that their workers go on.
+  bool agree() {
+    offer("a", 1);
+    return response_of<v1::AgreeResponse>(offer("b", 1)).workers_go_on();
+  }
   void all_save() {
     offer("a", 1);
     offer("b", 1);
@@ -180,6 +191,71 @@ TEST_F(RunSaves, ANoticeTurnsASaveIntoAMove) {
   EXPECT_THAT(confirm("b"), FailsWith(Code::kFailedPrecondition, "is over"));
   EXPECT_EQ(row().cause(), "node b was told to stop; all workers saved first");
   EXPECT_EQ(row().failures(), 0U);
+}
+
+TEST_F(RunSaves, OneAssumedConfirmationMakesTheSaveAssumed) {
+  use_version(ClusterVersion::k8);
+  drain("b");
+  EXPECT_FALSE(agree());
+  assume("a");
+  confirm("b");
+  EXPECT_EQ(row().cause(),
+            "node b is drained; the save is assumed, because a worker did not call job.saved()");
+}
+
+TEST_F(RunSaves, AMoveRepeatsASaveThatWasAssumedForWorkersThatGoOn) {
+  use_version(ClusterVersion::k8);
+  ask_for_save();
+  EXPECT_TRUE(agree());
+  assume("a");
+  notice("b", true);
+  EXPECT_EQ(response_of<v1::ConfirmResponse>(confirm("b")).next_save(), 2U);
+  EXPECT_EQ(save().saved_number(), 1U);
+  EXPECT_FALSE(agree());
+  confirm("a");
+  confirm("b");
+  EXPECT_EQ(row().cause(), "node b was told to stop; all workers saved first");
+}
+
+TEST_F(RunSaves, AMoveDoesNotRepeatAConfirmedSave) {
+  use_version(ClusterVersion::k8);
+  ask_for_save();
+  agree();
+  assume("a");
+  EXPECT_EQ(response_of<v1::ConfirmResponse>(assume("b")).next_save(), 0U);
+  ask_for_save();
+  EXPECT_TRUE(agree());
+  drain("b");
+  confirm("a");
+  confirm("b");
+  EXPECT_EQ(row().cause(), "node b is drained; all workers saved first");
+}
+
+TEST_F(RunSaves, AMoveDoesNotRepeatASaveAfterWhichAWorkerHasExited) {
+  use_version(ClusterVersion::k8);
+  ask_for_save();
+  agree();
+  drain("b");
+  assume("a", /*has_exit=*/true);
+  confirm("b");
+  EXPECT_THAT(row().cause(), HasSubstr("node b is drained; the save is assumed"));
+}
+
+TEST_F(RunSaves, VersionSevenKnowsNoAssumedSaves) {
+  use_version(ClusterVersion::k8);
+  ask_for_save();
+  agree();
+  assume("a");
+  use_version(ClusterVersion::k7);
+  EXPECT_EQ(save().assumed_number(), 0U);
+  EXPECT_FALSE(save().workers_go_on());
+  assume("b");
+  ask_for_save();
+  EXPECT_FALSE(agree());
+  drain("b");
+  assume("a");
+  assume("b");
+  EXPECT_EQ(row().cause(), "node b is drained; all workers saved first");
 }
 
 TEST_F(RunSaves, AfterANoticeNoNodeFinishesUntilTheNextRound) {
