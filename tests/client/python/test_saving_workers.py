@@ -333,7 +333,7 @@ def test_a_quiet_thread_that_is_no_daemon_delays_only_a_move(worker: Worker, tmp
     worker.begin("threading.Thread(target=lambda: open('gate').close()).start(); POINT.should_save()")
     assert worker.has_saved() and worker.links.is_assumed()
     worker.links.expect_move()
-    assert not worker.has_saved(1) and worker.links.saving_ranks() == {0}
+    assert not worker.has_saved(1) and worker.links.saving_ranks() == {0} and worker.links.is_assumed()
     (tmp_path / "gate").write_text("")
     assert worker.has_saved()
 

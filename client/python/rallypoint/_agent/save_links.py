@@ -296,12 +296,9 @@ class SaveLinks:
                     link.state = _State.WRITING
 
     def is_assumed(self) -> bool:
-        """True if a worker of the present save counts as saved without having called saved(). Ask before resume()."""
+        """True if a worker has left the present save without calling saved(). That holds until the next hold()."""
         with self._changed:
-            return any(
-                (link.state == _State.SAVED and link.is_unconfirmed) or link.rank in self._exited_after_save
-                for link in self._held
-            )
+            return any(link.is_unconfirmed or link.rank in self._exited_after_save for link in self._held)
 
     def has_exit_after_save(self) -> bool:
         with self._changed:

@@ -22,7 +22,9 @@ from .children import loader_pids
 
 _QUIET_SECONDS = 10.0  # A thread or a child may never end. It is quiet if it does no more than a logger for so long.
 _LOGGER_BYTES = 1 << 20
-_LOGGER_CPU_SECONDS = 0.015  # Linux counts no bytes for send(), so only this shows an upload through a plain socket.
+# Linux counts no bytes for send(), so only CPU time shows an upload through a plain socket. In the quiet time, one of
+# 10 MiB/s takes about 20 ms, and a logger with a line per second takes 3 ms.
+_LOGGER_CPU_SECONDS = 0.01
 _WAITS_FOR_WORK = {  # by module and function
     ("queue", "get"),
     ("queue", "put"),
