@@ -15,7 +15,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import errno
-import ipaddress
 import itertools
 import json
 import os
@@ -23,8 +22,7 @@ import random
 import resource
 import secrets
 import socket
-import urllib.parse
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from .. import _torch_versions
@@ -33,6 +31,7 @@ from .._worker import outage_flag
 from ..errors import FailedPrecondition, NotFound, Unavailable
 from .attendance import Place
 from .credentials import WorkerVariables
+from .master_address import aliases_of, choose_alias, reachable_address
 from .membership import Membership, Round, log
 
 _MASTER_KEY = "rallypoint/master"
@@ -59,24 +58,6 @@ def _encoded(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def reachable_address(endpoints: list[str]) -> str:
-    """Returns the address from which this machine reaches the cluster. Other nodes often cannot resolve its name."""
-    for endpoint in endpoints:
-        with contextlib.suppress(OSError, ValueError):
-            url = urllib.parse.urlsplit(endpoint if "://" in endpoint else "//" + endpoint)
-            for family, kind, _, _, target in socket.getaddrinfo(url.hostname, url.port, type=socket.SOCK_DGRAM):
-                with contextlib.suppress(OSError), socket.socket(family, kind) as route:
-                    route.connect(target)  # This selects a route and sends nothing.
-                    address = ipaddress.ip_address(route.getsockname()[0])
-                    if not address.is_loopback and not address.is_link_local:
-                        return str(address)
-    with contextlib.suppress(OSError, ValueError):  # The cluster runs on this machine.
-        name = socket.gethostname()
-        own = ipaddress.ip_address(socket.gethostbyname(name))
-        return name if own.is_loopback else str(own)
-    return "127.0.0.1"
-
-
 def _is_free(port: int) -> bool:
     with socket.socket() as probe:
         try:
@@ -101,8 +82,20 @@ def _allow_descriptors(count: int) -> None:
 
 
 class RoundSetup:
-    def __init__(self, membership: Membership, is_local: bool, address: str | None, port: int) -> None:
-        """`address` and `port` apply if this node gets rank 0. With None and 0 they are chosen here."""
+    def __init__(
+        self,
+        membership: Membership,
+        is_local: bool,
+        address: str | None,
+        port: int,
+        check_round: Callable[[], None] | None = None,
+    ) -> None:
+        """`address` and `port` apply if this node gets rank 0. With None and 0 they are chosen here.
+
+        No workers of a round start before `check_round` has returned on all its nodes.
+        """
+        self._check_round = check_round
+        self._aliases: list[str] = []  # of the address that rank 0 offers
         self.has_older_agents = False  # The round may have agents with the plug-in of release 0.1.0.
         self._is_uniform = False  # All its agents have the same PyTorch and the same gloo switches.
         self._membership, self._is_local, self._address, self._fixed_port = membership, is_local, address, port
@@ -138,6 +131,8 @@ class RoundSetup:
     def begin(self, round_: Round) -> tuple[str, int] | None:
         """Returns MASTER_ADDR and MASTER_PORT, or None if the round ended before all its agents had met."""
         membership = self._membership
+        if self._check_round is not None:
+            self._check_round()
         self.open().begin(round_.attempt)
         last_port, self._peer_store = self._peer_store.port if self._peer_store else 0, None
         try:
@@ -150,6 +145,8 @@ class RoundSetup:
             master = master if self._worker_serves else (place.host, place.port)
         elif master and not self._worker_serves and (self._is_local or not self._can_reach(master, _FALLBACK)):
             master = None
+        if master:
+            master = choose_alias(master, self._aliases, is_listening=not self._worker_serves)
         token = membership.worker_token()
         if membership.end_cause is not None:
             return None
@@ -229,7 +226,9 @@ class RoundSetup:
         # Agents that are alike count under the same key.
         count_key = _encoded(f"rallypoint/agents/{_torch_versions.version()}/{json.dumps(self._user_switches)}")
         if round_.rank == 0:
-            request = {**table, "operation": "STORE_SET", "keys": [master_key], "values": [_encoded(json.dumps(offer))]}
+            aliases = aliases_of(offer[0], membership.native.endpoints) if offer and not self._address else []
+            value = _encoded(json.dumps(offer and [*offer, aliases]))  # Older agents read only the first two.
+            request = {**table, "operation": "STORE_SET", "keys": [master_key], "values": [value]}
             membership.call_patiently("Store/Call", request)
         counters = [_encoded("rallypoint/agents"), count_key]
         if membership.outages.wants_roll_calls:
@@ -250,6 +249,7 @@ class RoundSetup:
         self._is_uniform = have_met and int(count or 0) == round_.nodes
         self.has_older_agents = not have_met or int(total or 0) != round_.nodes
         found = json.loads(master or "null")
+        self._aliases = found[2] if found and found[2:] else []
         return (found[0], found[1]) if found else None
 
     def _meet_peers(self, round_: Round, master: tuple[str, int] | None, last_port: int) -> Place | None:
