@@ -91,3 +91,29 @@ def test_a_program_launches_twice_in_a_row(job: LanJob, tmp_path: pathlib.Path, 
     job.finish()
     assert [sorted(job.next_workers(4)) for _ in range(2)] == [list("abcd")] * 2
     assert job.output().count("job default succeeded after 1 round") == 2
+
+
+def test_a_long_read_timeout_extends_the_wait_for_the_host(job: LanJob) -> None:
+    job.start("b", "--rdzv_endpoint=a", "--rdzv_conf=join_timeout=1,read_timeout=7")
+    assert job.exit_codes() == [1]
+    assert "no workers here after" in job.output() and "no start in 7 s (read_timeout)" in job.output()
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "expected"),
+    [
+        ("both", {"a": "10.9.0.97", "b": "10.9.0.97", "c": "both"}),
+        pytest.param("[2001:db8::a]", dict.fromkeys("abc", "both"), marks=pytest.mark.variant),
+    ],
+)
+def test_the_master_address_fits_into_a_url_on_hosts_with_ipv6(
+    job: LanJob, endpoint: str, expected: dict[str, str]
+) -> None:
+    for host in "abc":
+        job.run(host, f"ip addr add 2001:db8::{host}/64 dev eth0 nodad")
+    job.run("c", "ip -4 addr flush dev eth0")
+    with open(job.folder / "hosts", "a") as file:
+        file.write("2001:db8::a both\n10.9.0.97 both\n")
+    job.start("abc", "--nnodes=3", f"--rdzv_endpoint={endpoint}")
+    assert {name: worker["MASTER_ADDR"] for name, worker in job.next_workers(3).items()} == expected
+    job.finish()

@@ -22,11 +22,21 @@ def _forget():
 os.register_at_fork(after_in_child=_forget)  # a worker that outlives its agent must not keep the name
 
 
+def _address(key: str) -> bytes:
+    return b"\0rallypoint/" + hashlib.sha256(key.encode()).hexdigest().encode()
+
+
+def is_held(key: str) -> bool:
+    """Returns whether a living process of this host has claimed the key."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
+        return probe.connect_ex(_address(key)) == 0
+
+
 def claim(key: str) -> "socket.socket | None":
     """Returns what holds the key until it is closed, or None if another process of this host holds it."""
     mark = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     try:
-        mark.bind(b"\0rallypoint/" + hashlib.sha256(key.encode()).hexdigest().encode())
+        mark.bind(_address(key))
     except OSError as error:
         mark.close()
         if error.errno == errno.EADDRINUSE:

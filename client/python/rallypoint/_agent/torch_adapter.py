@@ -143,6 +143,25 @@ def workers_per_node() -> int | None:
     return getattr(_find_in_callers("torch.distributed.launcher.api:LaunchConfig"), "nproc_per_node", None)
 
 
+def launched_command() -> list[str] | None:
+    """Returns the script and its arguments, without the interpreter. With None, torch's launcher is not the caller."""
+    code, frame = _find("torch.distributed.launcher.api:launch_agent.__code__"), sys._getframe().f_back
+    while frame is not None and frame.f_code is not code:
+        frame = frame.f_back
+    if frame is None or not {"entrypoint", "args"} <= frame.f_locals.keys():
+        return None
+    entry, words = frame.f_locals["entrypoint"], [_as_word(value) for value in frame.f_locals["args"]]
+    name = entry if isinstance(entry, str) else getattr(entry, "__qualname__", _as_word(entry))
+    if name == os.environ.get("PYTHON_EXEC", sys.executable) and words[:1] == ["-u"]:
+        return words[1:]
+    return words if name == "run_script_path" else [name, *words]
+
+
+def _as_word(value: object) -> str:
+    """The text of another object may hold its address, which differs in each process."""
+    return str(value) if isinstance(value, (str, int, float, os.PathLike)) else type(value).__name__
+
+
 def dialect() -> str:
     """Agents exchange their ranks under other keys since 2.4, so they would wait for older agents in vain."""
     if lacks_libuv():  # Its workers use another store.

@@ -7,6 +7,7 @@ host_file  finds the host through a shared file, for c10d's store_type=file
 keeper     chooses this agent's member, and starts it again if it ends
 member     the process of a member; folders has its temporary folder
 arrival    starts the keeper when no other launch is in the way, and waits until the members serve
+launch     keeps two launches apart; launch_rule decides, and commands has the hash that they compare
 presence   tells the hosts which agents still need them
 lost_hosts lets the workers save if the members have died
 departure  decides how long a member outlasts its own node's work

@@ -1,4 +1,4 @@
-"""An agent's start: it finds its hosts, starts its keeper, and waits until the members serve."""
+"""An agent's start: it finds its hosts, starts its keeper, and waits until the members serve its launch."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from ..membership import log
 from .host_file import find_host
 from .hosts import MEMBER_PREFIX, Host
 from .keeper import Keeper
+from .launch import Launch, OtherLaunch
 from .presence import hosting_runs
 from .settings import Settings
 
@@ -34,30 +35,43 @@ class _Answer:
     connection_error: str = ""
     call_error: str = ""
     objection: str = ""  # why this agent must neither join that member nor add one to its cluster
+    has_ended: bool = False  # The objection is that its launch has ended.
     has_leader: bool = False
     owners: frozenset[str] = frozenset()  # the runs whose agents run the members
 
 
 class Arrival:
-    def __init__(self, settings: Settings, resources: contextlib.ExitStack, may_claim: Callable[[], bool]) -> None:
-        """`resources` gets all that must be ended. `may_claim` is for the keeper."""
+    def __init__(
+        self, settings: Settings, command: bytes | None, resources: contextlib.ExitStack, may_claim: Callable[[], bool]
+    ) -> None:
+        """`command` is for the launch, and `may_claim` for the keeper. `resources` gets all that must be ended."""
         self.settings = settings
         self.other_owners: frozenset[str] = frozenset()
         self._resources, self._may_claim = resources, may_claim
         self._tries_left = _TRIES_BEFORE_START
         self._keeper: Keeper | None = None
+        self._command = command
+        self._launches: dict[tuple[Host, ...], Launch] = {}  # A shared file may name several hosts in turn.
 
-    def wait(self) -> Keeper:
-        """Raises torch's RendezvousConnectionError after join_timeout, or as soon as the wait is in vain."""
-        began, warn_at, seconds = time.monotonic(), _FIRST_WARNING_SECONDS, self.settings.join_seconds
+    def wait(self) -> tuple[Keeper, Launch]:
+        """Raises one of torch's rendezvous errors when the time is over, or as soon as the wait is in vain."""
+        try:
+            self._wait()
+        except OtherLaunch as error:
+            self._serve_other_launch(str(error))
+            raise rendezvous_api().RendezvousError(str(error)) from None
+        assert self._keeper is not None
+        return self._keeper, self._launch()
+
+    def _wait(self) -> None:
+        began, warn_at, seconds = time.monotonic(), _FIRST_WARNING_SECONDS, self.settings.arrival_seconds
+        key = "join_timeout" if seconds == self.settings.join_seconds else "read_timeout"
         while obstacle := self._find_obstacle():
             waited = time.monotonic() - began
             if self._keeper is not None and self._keeper.failure:
                 raise rendezvous_api().RendezvousConnectionError(self._keeper.failure)
-            if waited >= seconds:
-                raise rendezvous_api().RendezvousConnectionError(
-                    f"no start in {seconds:g} s (join_timeout): {obstacle}"
-                )
+            if waited >= seconds + self._launch().excused_seconds:
+                raise rendezvous_api().RendezvousConnectionError(f"no start in {seconds:g} s ({key}): {obstacle}")
             if waited >= warn_at:
                 warn_at = 3 * waited
                 log.warning("run %s: no workers here after %.0f s: %s", self.settings.run, waited, obstacle)
@@ -65,8 +79,21 @@ class Arrival:
         if self.other_owners:
             text = "run %s: the members belong to job %s, and end with it; a separate job should have its own port"
             log.warning(text, self.settings.run, visible(min(self.other_owners)))
-        assert self._keeper is not None
-        return self._keeper
+
+    def _launch(self) -> Launch:
+        hosts = tuple(self.settings.hosts)
+        if hosts not in self._launches:
+            client = Client(list(map(str, hosts)), timeout=_CALL_SECONDS, use_environment=False)
+            self._launches[hosts] = Launch(self._resources.enter_context(client), self.settings, self._command)
+            self._resources.callback(self._launches[hosts].close)
+        return self._launches[hosts]
+
+    def _serve_other_launch(self, refusal: str) -> None:
+        """If two jobs start at once, the refused one may have started the member."""
+        if self._keeper is not None and self._keeper.own is not None and len(self.settings.hosts) == 1:
+            text = "run %s: %s. This agent keeps its member until that job has ended (Ctrl-C ends it)"
+            log.warning(text, self.settings.run, refusal)
+            self._launch().wait_for_other_launch()
 
     def _find_obstacle(self) -> str:
         """Returns an empty text if the agent can join."""
@@ -74,8 +101,14 @@ class Arrival:
             host, is_host = find_host(self.settings.host_file, self.settings.local_address, self._resources)
             self.settings, self._keeper = dataclasses.replace(self.settings, hosts=[host], is_host=is_host), None
         answers = {host: _ask(host, self.settings.hosts) for host in self.settings.hosts}
+        has_leader = any(answer.has_leader for answer in answers.values())
         if objection := max(answer.objection for answer in answers.values()):
+            if self._keeper is not None and not has_leader and any(answer.has_ended for answer in answers.values()):
+                self._keeper.stop()  # Its member would keep the data of the ended launch, and this objection, for ever.
+                self._keeper = None
             return objection
+        if has_leader and (obstacle := self._find_other_launch()):  # A new launch adds no member to an old one.
+            return obstacle
         causes = [answer.call_error for answer in answers.values() if answer.call_error]
         if self._keeper is None:
             if causes and self._tries_left:  # A slow member may belong to a launch that has ended.
@@ -91,6 +124,17 @@ class Arrival:
             causes.append(f"no member runs at {' or '.join(closed)}. {self._advice(self._keeper)}")
         ports = ", ".join(str(host.peer) for host in answers)
         return "; ".join(causes) or f"the members have no leader; they must reach each other at {ports}"
+
+    def _find_other_launch(self) -> str:
+        try:
+            if obstacle := self._launch().find_obstacle():
+                return obstacle
+            # An old launch may have given way just now, and its members end next.
+            return _ended_launch(self._launch().client, hosting_runs(self._launch().client))
+        except (*_TRANSIENT, NotFound) as error:  # New members do not know a lease of the last ones.
+            return f"the members do not answer: {error}"
+        except RallypointError:  # A member that refuses keys may still serve the job.
+            return ""
 
     def _advice(self, keeper: Keeper) -> str:
         if self.settings.host_file:
@@ -117,7 +161,8 @@ def _ask(host: Host, hosts: list[Host]) -> _Answer:
             if not int(status["raftAppliedIndex"]):  # A read would wait for the cluster's data.
                 return _Answer()
             has_leader, owners = bool(int(status["leader"])), hosting_runs(client)
-            return _Answer(objection=_ended_launch(client, owners), has_leader=has_leader, owners=owners)
+            ended = _ended_launch(client, owners)
+            return _Answer(objection=ended, has_ended=bool(ended), has_leader=has_leader, owners=owners)
         except RallypointError:
             return _Answer(call_error=f"{host} is open, but no member answers; another program may use that port")
 

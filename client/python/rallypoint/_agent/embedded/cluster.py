@@ -13,8 +13,9 @@ from ...client import Client
 from ...errors import RallypointError
 from ..membership import Membership, log
 from ..saves import ignoring_repeats
-from ..torch_adapter import signal_errors, signal_of
+from ..torch_adapter import launched_command, signal_errors, signal_of
 from .arrival import Arrival
+from .commands import command_text
 from .departure import Departure, Stay
 from .lost_hosts import LostHosts
 from .presence import Presence, count_staying_hosts, hosting_runs
@@ -48,21 +49,29 @@ class EmbeddedCluster:
         self._min_nodes = int(params.min_nodes)
         self._is_closing = False
         with contextlib.ExitStack() as resources:
-            arrival = Arrival(read_settings(params, resources), resources, self._may_claim)
-            self._keeper = keeper = arrival.wait()
+            words = launched_command()
+            command = None if words is None else command_text(words)
+            arrival = Arrival(read_settings(params, resources), command, resources, self._may_claim)
+            keeper, self._launch = arrival.wait()
+            self._keeper = keeper
             self.settings, self._uses_other_job = arrival.settings, bool(arrival.other_owners)
             self.endpoints = [str(host) for host in self.settings.hosts]
             self._client = resources.enter_context(Client(self.endpoints, timeout=_CALL_SECONDS, use_environment=False))
-            self._presence = Presence(self._client, self.settings.run, lambda: keeper.own is not None)
+            self._presence = Presence(self._client, self.settings.run, lambda: keeper.own is not None, self._launch)
             resources.callback(self._presence.close)
             resources.enter_context(_restoring("RALLYPOINT_ENDPOINTS"))  # The agent sets it for its workers.
             self._resources = resources.pop_all()
 
     def attach(self, membership: Membership) -> None:
         self._membership = membership
+        self._launch.note_incarnation(membership.incarnation)
         membership.job_separator = "port in --rdzv_endpoint"
         membership.outages.do_spares_wait = False  # These members do not return after the job's end.
         self._resources.callback(LostHosts(membership, self.settings.hosts, self._keeper, self._min_nodes).close)
+
+    def check_round(self) -> None:
+        """Raises torch's RendezvousError if this agent must leave its new seat to another launch."""
+        self._launch.check_round()
 
     def _may_claim(self) -> bool:
         """A new, single member does not know that the job has ended. So spares there would run it again."""
@@ -97,7 +106,9 @@ class EmbeddedCluster:
         seconds = math.inf if stay == Stay.FOR_JOB else self.settings.save_seconds + _AFTER_SAVE_SECONDS
         if (others := departure.wait_for_workers(stay, seconds)) is None:
             return
-        client = self._resources.enter_context(Client(self.endpoints, timeout=_LAST_CALL_SECONDS, use_environment=False))
+        client = self._resources.enter_context(
+            Client(self.endpoints, timeout=_LAST_CALL_SECONDS, use_environment=False)
+        )
         if not others.are_present:
             print_report(client, membership.run)
         self._presence.leave()

@@ -53,7 +53,7 @@ class Keeper:
         while not self._is_stopped.wait(pause):
             waited = time.monotonic() - began
             if not candidates:
-                if waited > settings.join_seconds:
+                if waited > settings.arrival_seconds:
                     return
                 candidates = hosts_here(settings.hosts)  # The name of a new pod is known only after some time.
             self.is_listed = bool(candidates)

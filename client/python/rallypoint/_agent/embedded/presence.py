@@ -10,8 +10,10 @@ import secrets
 import threading
 from collections.abc import Callable
 
+from ... import txn
 from ...client import Client, Lease
 from ...errors import RallypointError
+from .launch import Launch
 
 _HOSTS = "rallypoint/embedded/hosts/"
 _LEASE_SECONDS = 20  # An agent that dies just before the job's end delays the hosts' exit by this time.
@@ -40,8 +42,8 @@ def hosting_runs(client: Client) -> frozenset[str]:
 class Presence:
     """The keys of one agent. Its thread writes them again if the members have lost them."""
 
-    def __init__(self, client: Client, run: str, is_host: Callable[[], bool]) -> None:
-        self._client, self._run, self._is_host = client, run, is_host
+    def __init__(self, client: Client, run: str, is_host: Callable[[], bool], launch: Launch) -> None:
+        self._client, self._run, self._is_host, self._launch = client, run, is_host, launch
         self._name = secrets.token_hex(8)
         self._lock = threading.Lock()  # protects the next three fields
         self._lease: Lease | None = None
@@ -53,9 +55,11 @@ class Presence:
 
     def leave(self) -> None:
         """This agent needs the members no longer. It may still run one."""
+        self._launch.close()
         with self._lock, contextlib.suppress(RallypointError):
             self._has_left = True
-            self._client.delete(_agents_of(self._run) + self._name)
+            keys = _agents_of(self._run) + self._name, self._launch.key
+            self._client.txn(txn.Txn().then(*map(txn.delete, keys)))
 
     def close(self) -> None:
         self._is_closed.set()
@@ -63,6 +67,7 @@ class Presence:
     def _keep(self) -> None:
         while not self._is_closed.wait(_CHECK_SECONDS):
             self._write()
+            self._launch.publish()
 
     def _write(self) -> None:
         with self._lock, contextlib.suppress(RallypointError):

@@ -8,6 +8,7 @@ import os
 from typing import Any
 
 from ... import conf
+from ..._times import parse_seconds
 from ...errors import InvalidArgument
 from ...security import LOGIN_SETTINGS, TLS_SETTINGS, environment_settings, variable_of
 from ..membership import log
@@ -23,9 +24,22 @@ class Settings:
     host_file: str  # With it, the last two fields come from that file.
     local_address: str | None
     member_dir: str | None
+    min_nodes: int
+    max_nodes: int
     join_seconds: float
+    read_seconds: float  # c10d waits so long for its host; 0 if it is not set
     save_seconds: float
     conf: dict[str, Any]  # the keys of --rdzv_conf that the handler takes
+
+    @property
+    def arrival_seconds(self) -> float:
+        return max(self.join_seconds, self.read_seconds)
+
+
+def _read_seconds(options: dict[str, Any]) -> float:
+    with contextlib.suppress(TypeError, ValueError):  # Release 0.4.0 accepts any value.
+        return parse_seconds(options.get("read_timeout", 0))
+    return 0.0
 
 
 def _refuse_security(given: dict[str, Any]) -> None:
@@ -78,7 +92,10 @@ def read_settings(params: Any, resources: contextlib.ExitStack) -> Settings:
         host_file="" if hosts else params.endpoint.strip(),
         local_address=getattr(params, "local_addr", None),
         member_dir=member_dir and os.path.abspath(os.path.expanduser(member_dir)),
+        min_nodes=int(params.min_nodes),
+        max_nodes=int(params.max_nodes),
         join_seconds=run_config.get("join_timeout_ms", 600_000) / 1000,
+        read_seconds=_read_seconds(options),
         save_seconds=options.get("save_timeout", SAVE_SECONDS),
         conf=given,
     )
