@@ -114,7 +114,7 @@ endif()
 
 include(${CMAKE_CURRENT_SOURCE_DIR}/sim/sim.cmake OPTIONAL)
 add_custom_target(simulations)
-add_dependencies(simulations rallypoint_sim rallypoint_node_sim rallypoint_liveness_sim)
+add_dependencies(simulations rallypoint_sim rallypoint_node_sim rallypoint_liveness_sim rallypoint_cluster_sim)
 include(${CMAKE_CURRENT_SOURCE_DIR}/bench/bench.cmake OPTIONAL)
 
 include(check_sources.cmake)

@@ -43,3 +43,9 @@ file(GLOB liveness_sim_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_LIST_DIR}/liven
 add_executable(rallypoint_liveness_sim ${liveness_sim_sources})
 target_link_libraries(rallypoint_liveness_sim PRIVATE rally_server rally_client GTest::gtest_main)
 set_target_properties(rallypoint_liveness_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)
+
+# Members and sessions for the simulation of Python's agents (agents/README.md).
+add_executable(rallypoint_cluster_sim ${CMAKE_CURRENT_LIST_DIR}/agents/cluster.cc ${CMAKE_CURRENT_LIST_DIR}/liveness/agent.cc
+  ${CMAKE_SOURCE_DIR}/client/c/json_calls.cc)
+target_link_libraries(rallypoint_cluster_sim PRIVATE rally_server rally_client GTest::gtest)
+set_target_properties(rallypoint_cluster_sim PROPERTIES UNITY_BUILD ${RALLY_UNITY} UNITY_BUILD_BATCH_SIZE 0)

@@ -4,17 +4,20 @@
 #include <utility>
 
 #include "raft/base/liveness.h"
-#include "rendezvous/methods.h"
+#include "rendezvous/dispatch.h"
 
 namespace rallypoint::sim::live {
 namespace {
 
 constexpr Duration kRetransmitMin = Duration::millis(200), kSynInterval = Duration::seconds(1);  // Linux
 
-rendezvous::Kind kind_of(std::string_view method) {
-  if (method.ends_with("/Join")) return rendezvous::Kind::kJoin;
-  if (method.ends_with("/Resume")) return rendezvous::Kind::kResume;
-  return method.ends_with("/Fail") ? rendezvous::Kind::kFail : rendezvous::Kind::kWatch;
+rendezvous::Method method_at(std::string_view path) {
+  std::optional<rendezvous::Method> method;
+  rendezvous::for_each_method([&]<class Row>(Row) {
+    if (Row::kRow.path == path) method = Row::kRow;
+  });
+  RALLY_CHECK(method.has_value(), "there is no method", path);
+  return *method;
 }
 
 SimAgent::Session::Send only_id(uint64_t id) {
@@ -30,16 +33,64 @@ void cancel_at(Port& port, uint64_t token, bool by_member) {
 
 }  // namespace
 
+void Port::open(server::TestNode& member, uint64_t seed) {
+  node = &member;
+  node->settings.seed = seed;
+  node->settings.raft.heartbeat_ticks = 10;
+  node->settings.raft.election_ticks = 100;
+  node->settings.raft.leader_silence_ticks = 60;
+  node->settings.raft.disk_stall_ticks = 300;
+  // TestNode sends no snapshots.
+  node->settings.compact_bytes = node->settings.compact_entries = uint64_t{1} << 40;
+  node->restart();
+}
+
+void Port::deliver_answers() {
+  for (const auto& [token, replies] : std::exchange(node->answers.by_token, {})) {
+    const auto caller = callers.extract(token);
+    if (!caller) continue;
+    const auto* error = std::get_if<Status>(&replies.front().body);
+    if (error == nullptr)
+      caller.mapped()->answer(*this, token, Status::ok(), std::get<Bytes>(replies.front().body).to_string());
+    else
+      caller.mapped()->answer(
+          *this, token,
+          error->code() == Code::kOutcomeUnknown ? Status::unavailable(error->message()) : *error, {});
+  }
+}
+
+void Port::crash(Instant now) {
+  is_down = node->stopped = true;
+  ++deaths;
+  for (const auto& [token, agent] : std::exchange(callers, {})) agent->wake_at = now;
+}
+
+void Port::restart() {
+  node->restart();
+  is_down = node->stopped = false;
+}
+
 SimAgent::SimAgent(Session::Settings settings, std::vector<Port*> endpoints, const Instant& now,
-                   Instant& wake_at, uint64_t seed)
+                   Instant& wake_at, uint64_t seed, OnNews on_news)
     : wake_at(wake_at),
       now_(now),
       session_(std::move(settings)),
+      on_news_(std::move(on_news)),
       endpoints_(std::move(endpoints)),
       random_(seed),
       plan_(endpoints_.size()) {
   for (size_t i = 1; i < endpoints_.size(); ++i) std::swap(endpoints_[i], endpoints_[random_.below(i + 1)]);
-  session_.join(now_);
+  if (!on_news_) session_.join(now_);
+  wake_at = now_;
+}
+
+void SimAgent::call(std::string_view method, std::string request, Duration timeout, std::string key,
+                    OnAnswer done) {
+  const uint64_t id = next_call_id_++;
+  calls_[id] = {.send = {id, method, std::move(request), /*resend=*/true, timeout},
+                .began_at = now_,
+                .key = std::move(key),
+                .done = std::move(done)};
   wake_at = now_;
 }
 
@@ -67,6 +118,8 @@ void SimAgent::plan_wake() {
   }
   if (now_ < stopped_until) return wake_by(stopped_until);
   wake_by(session_.next_tick(now_).value_or(kForever));
+  for (const auto& [id, call] : calls_)
+    if (call.done && call.send.timeout.us > 0) wake_by(call.began_at + call.send.timeout);
   for (const Link& link : links_)
     if (!link.agent_closed && !link.down.packets.empty()) wake_by(link.down.retransmit_at);
   for (const auto& [endpoint, began_at] : dials_)
@@ -109,9 +162,11 @@ void SimAgent::serve(Link& link) {
     if (packet.type != Packet::Type::kCall) continue;
     server::RallyCall call;
     call.call = {&port.node->answers, ++port.node->tokens};
-    call.kind = kind_of(packet.call.method);
+    const rendezvous::Method method = method_at(packet.call.method);
+    call.kind = method.kind;
     call.message = Bytes(std::move(packet.call.request));
-    call.logged = call.kind != rendezvous::Kind::kWatch;
+    call.logged = method.logged == rendezvous::Logged::kAlways;
+    call.idempotency_key = std::move(packet.message);
     call.timeout = packet.call.timeout;
     call.movable = is_movable;
     link.ids[call.call.token] = packet.call.id;
@@ -220,8 +275,8 @@ void SimAgent::end_call(uint64_t id, const Status& status, const std::string& me
     call.link = nullptr;
     return;
   }
-  calls_.erase(id);
-  session_.answered(id, status, message, now_);
+  const OnAnswer done = std::move(calls_.extract(id).mapped().done);
+  done ? done(status, message) : session_.answered(id, status, message, now_);
 }
 
 void SimAgent::expire_calls() {
@@ -242,7 +297,7 @@ void SimAgent::take_actions() {
       if (send.contact) send.contact->is_tracked = true;
       calls_[send.id] = {send, now_};
     }
-    for (const Session::News& news : actions.news) take_news(news.what);
+    for (const Session::News& news : actions.news) on_news_ ? on_news_(news) : take_news(news.what);
   }
 }
 
@@ -270,7 +325,7 @@ void SimAgent::send_calls() {
     if (call.link != nullptr) continue;
     call.link = current_;
     if (call.send.contact) call.send.contact->was_sent = true;
-    current_->up.packets.push_back({Packet::Type::kCall, call.send});
+    current_->up.packets.push_back({Packet::Type::kCall, call.send, {}, call.key});
   }
 }
 

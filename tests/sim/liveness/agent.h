@@ -3,6 +3,7 @@
 #pragma once
 
 #include <deque>
+#include <functional>
 #include <list>
 #include <map>
 #include <optional>
@@ -20,6 +21,14 @@ class SimAgent;
 
 /// The client port of one member.
 struct Port {
+  /// Starts the member with the server's default timeouts.
+  void open(server::TestNode& member, uint64_t seed);
+  /// Passes the answers of the member's last turn to their callers.
+  void deliver_answers();
+  /// The member's process ends, and the kernel closes its connections.
+  void crash(Instant now);
+  void restart();
+
   server::TestNode* node = nullptr;
   bool is_down = false;  ///< it refuses connections; a frozen member only has node->stopped
   uint64_t deaths = 0;
@@ -30,14 +39,21 @@ struct Port {
 class SimAgent {
  public:
   using Session = client::RendezvousSession;
+  using OnNews = std::function<void(const Session::News& news)>;
+  using OnAnswer = std::function<void(const Status& status, const std::string& message)>;
   enum class Workers : uint8_t { kNone, kRunning, kFrozen };
 
   /// A null endpoint is an address that drops all packets. `now` is the simulation's clock.
+  /// With `on_news`, the caller joins and keeps the workers. Otherwise the agent joins each round by itself.
   SimAgent(Session::Settings settings, std::vector<Port*> endpoints, const Instant& now, Instant& wake_at,
-           uint64_t seed);
+           uint64_t seed, OnNews on_news = {});
 
   /// Must run at wake_at, and may run more often.
   void step();
+  /// Makes a repeatable call beside those of the session. `method` must outlive it, and `key` may be empty.
+  void call(std::string_view method, std::string request, Duration timeout, std::string key, OnAnswer done);
+  /// The caller must let step() run after it has changed the session.
+  Session& session() { return session_; }
   /// A member has answered one of its calls.
   void answer(Port& port, uint64_t token, Status status, std::string message);
   /// The process ends, and the kernel closes its connections.
@@ -66,7 +82,7 @@ class SimAgent {
     Type type;
     Session::Send call = {};  ///< of an answer and a cancellation only the id
     Status status = {};
-    std::string message = {};
+    std::string message = {};  ///< of a call its idempotency key
   };
   /// One direction of a TCP connection.
   struct Pipe {
@@ -88,6 +104,8 @@ class SimAgent {
     Instant began_at;
     Link* link = nullptr;
     bool precedes_ping = false;
+    std::string key = {};
+    OnAnswer done = {};  ///< empty for a call of the session
   };
 
   bool delivers(Pipe& pipe);
@@ -106,6 +124,7 @@ class SimAgent {
 
   const Instant& now_;
   Session session_;
+  OnNews on_news_;
   std::vector<Port*> endpoints_;
   Random random_;
   client::DialPlan plan_;
@@ -113,6 +132,7 @@ class SimAgent {
   std::list<Link> links_;
   Link* current_ = nullptr;
   std::map<uint64_t, Call> calls_;
+  uint64_t next_call_id_ = uint64_t{1} << 32;  ///< above those of the session
   Instant frozen_at_;
 };
 

@@ -10,15 +10,7 @@ namespace rallypoint::sim::live {
 Fleet::Fleet(const Options& options) : random(options.seed), wake_times_(options.agents, kForever) {
   std::vector<Port*> endpoints(options.dead_addresses);
   for (size_t i = 0; i < ports.size(); ++i) {
-    server::TestNode& node = *(ports[i].node = nodes_.nodes[i].get());
-    node.settings.seed = random.next();
-    node.settings.raft.heartbeat_ticks = 10;  // these four are the server's defaults
-    node.settings.raft.election_ticks = 100;
-    node.settings.raft.leader_silence_ticks = 60;
-    node.settings.raft.disk_stall_ticks = 300;
-    node.settings.compact_bytes = node.settings.compact_entries = uint64_t{1}
-                                                                  << 40;  // TestNode sends no snapshots
-    node.restart();
+    ports[i].open(*nodes_.nodes[i], random.next());
     endpoints.push_back(&ports[i]);
   }
   run_until([&] { return leader().node->loop->machine().cluster_version() == kNewestClusterVersion; });
@@ -47,17 +39,7 @@ void Fleet::step() {
   nodes_.clock.now = now() + kStep - Duration::millis(1);  // the nodes add that millisecond
   nodes_.step();
   for (Port& port : ports) {
-    for (const auto& [token, replies] : std::exchange(port.node->answers.by_token, {})) {
-      const auto caller = port.callers.extract(token);
-      if (!caller) continue;
-      const auto* error = std::get_if<Status>(&replies.front().body);
-      if (error == nullptr)
-        caller.mapped()->answer(port, token, Status::ok(), std::get<Bytes>(replies.front().body).to_string());
-      else
-        caller.mapped()->answer(
-            port, token,
-            error->code() == Code::kOutcomeUnknown ? Status::unavailable(error->message()) : *error, {});
-    }
+    port.deliver_answers();
     check_fence(port);
   }
   const int64_t now_us = now().us;
@@ -119,9 +101,7 @@ Port& Fleet::leader() {
 }
 
 void Fleet::crash(Port& port) {
-  port.is_down = port.node->stopped = true;
-  ++port.deaths;
-  for (const auto& [token, agent] : std::exchange(port.callers, {})) agent->wake_at = now();
+  port.crash(now());
   for (Port& other : ports)
     if (!other.is_down) other.node->post(server::PeerLost{port.node->id});
 }
@@ -132,11 +112,6 @@ void Fleet::shut_down(Port& port) {
   for (const auto& [token, agent] : port.callers)
     agent->answer(port, token, Status::unavailable("etcdserver: server stopped"), {});
   crash(port);
-}
-
-void Fleet::start(Port& port) {
-  port.node->restart();
-  port.is_down = port.node->stopped = false;
 }
 
 void Fleet::downgrade() {

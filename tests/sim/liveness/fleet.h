@@ -37,7 +37,6 @@ class Fleet {
   void crash(Port& port);
   /// As with SIGTERM: the member hands leadership over and answers its calls.
   void shut_down(Port& port);
-  static void start(Port& port);
   /// To cluster version 2.
   void downgrade();
 

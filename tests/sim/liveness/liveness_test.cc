@@ -33,7 +33,7 @@ void restart_in_turn(Fleet& fleet) {
   for (Port& port : fleet.ports) {
     fleet.shut_down(port);
     fleet.run(Duration::seconds(2));
-    Fleet::start(port);
+    port.restart();
     fleet.run(Duration::seconds(5));
   }
 }
@@ -42,13 +42,13 @@ void crash_leader(Fleet& fleet) {
   Port& leader = fleet.leader();
   fleet.crash(leader);
   fleet.run(kPause);
-  Fleet::start(leader);
+  leader.restart();
 }
 
 void crash_all(Fleet& fleet, Duration time) {
   for (Port& port : fleet.ports) fleet.crash(port);
   fleet.run(time);
-  for (Port& port : fleet.ports) Fleet::start(port);
+  for (Port& port : fleet.ports) port.restart();
 }
 
 /// Starts the fault at each agent at another time.
@@ -326,7 +326,7 @@ void change_a_fault(Fleet& fleet) {
     default:
       agent.can_dial = true;
       for (Port& each : fleet.ports) {
-        if (each.is_down) Fleet::start(each);
+        if (each.is_down) each.restart();
         each.node->cut_off = each.node->stopped = each.node->disk_holds = false;
       }
   }
