@@ -5,7 +5,7 @@ A page must be the same on each machine and in each run, so it has no address, t
 
 from collections.abc import Callable
 
-from . import alerts, checks, commands, metrics, options, rpcs
+from . import alerts, checks, commands, metrics, options, python_types, rpcs
 
 # Each function takes the path of the binary.
 PAGES: dict[str, Callable[[str], str]] = {
@@ -16,3 +16,4 @@ PAGES: dict[str, Callable[[str], str]] = {
     "CHECKS.md": checks.make_page,
     "RPCS.md": rpcs.make_page,
 }
+FILES = {**PAGES, python_types.PATH: python_types.make_page}

@@ -18,7 +18,7 @@ from google.protobuf import json_format
 FOLDER = REPOSITORY / "deploy/reference"
 sys.path.append(str(FOLDER))
 
-from reference_pages import PAGES, markdown, members
+from reference_pages import FILES, PAGES, markdown, members
 
 NOT_FOUND = 5
 # These examples need more than a running job.
@@ -45,9 +45,9 @@ def curl_lines() -> dict[str, list[str]]:
     return {heading: re.findall(r"(?m)^curl .*", text) for heading, text in zip(parts[::2], parts[1::2], strict=True)}
 
 
-@pytest.mark.parametrize("name", PAGES)
+@pytest.mark.parametrize("name", FILES)
 def test_page_is_current(binary: str, name: str) -> None:
-    changes = difflib.unified_diff(page(name).splitlines(), PAGES[name](binary).splitlines(), lineterm="", n=0)
+    changes = difflib.unified_diff(page(name).splitlines(), FILES[name](binary).splitlines(), lineterm="", n=0)
     if lines := list(itertools.islice(changes, 2, 40)):
         hint = f"deploy/reference/{name} is out of date; run `deploy/reference/generate {binary}`, and commit the page"
         pytest.fail("\n".join([hint, *lines]), pytrace=False)
