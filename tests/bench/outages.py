@@ -33,7 +33,9 @@ os.environ.update(package_environment(), GLOO_SOCKET_IFNAME="lo")
 sys.path.insert(0, str(PACKAGE))
 from rallypoint import _torch_versions
 from rallypoint._agent.attendance import Attendance, Place
-from rallypoint._agent.fence import Fence
+from rallypoint._agent.core.effects import Freeze, Thaw
+from rallypoint._agent.core.events import News, Withdraw
+from seated_cores import seated_core
 
 PAUSE_SECONDS = 0.2
 CALL_SECONDS = 20
@@ -107,21 +109,22 @@ def measure_training(seconds: float, is_silent: bool) -> None:
 def attend(ranks: range, agents: int, place: Place, start: Any, results: Any) -> None:
     """Puts the seconds until all these agents had a lease, their later freezes, and their calls into `results`."""
     logging.disable()
-    fences = [Fence("bench", is_enabled=True) for _ in ranks]
+    cores = [seated_core(rank, agents) for rank in ranks]
     changes: list[list[float]] = [[] for _ in ranks]
-    attendances = []
-    for rank, fence, times in zip(ranks, fences, changes):
-        fence.on_change = lambda times=times: times.append(time.monotonic())
-        attendances.append(Attendance(fence, place, rank, agents, lambda fence=fence: fence.is_suspended))
+    for core, times in zip(cores, changes):
+        # A freeze is repeated while it lasts.
+        core.execute_with(Freeze, lambda _, times=times: len(times) % 2 or times.append(time.monotonic()))
+        core.execute_with(Thaw, lambda _, times=times: times.append(time.monotonic()))
+    attendances = [Attendance(core, place) for core in cores]
     start.wait(300)
     began = time.monotonic()
-    for fence in fences:
-        fence.take_news("suspended", "")
+    for core in cores:
+        core.post(News("suspended"))
     time.sleep(CALL_SECONDS)
     freezes = sum(len(times[2::2]) for times in changes)
     results.put((max(times[1] for times in changes) - began, freezes, attendances[0].roll_call.result.number))
-    for attendance in attendances:
-        attendance.withdraw()
+    for core in cores:
+        core.post(Withdraw())
     for attendance in attendances:
         attendance.wait_closed()
 

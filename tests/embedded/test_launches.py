@@ -44,6 +44,17 @@ def test_an_old_launch_that_only_waits_gives_way(job: LanJob, hosts: str) -> Non
     assert "commands differ" not in job.output()
 
 
+def test_an_agent_that_has_outlived_its_members_gives_way(job: LanJob) -> None:
+    options = *TWO, "--rdzv_conf=heartbeat_timeout=12"
+    job.start("ab", *options, script=OLD)
+    job.next_workers(2)
+    stop(job, "a")
+    job.start(["a2", "b2"], *options, script=NEW)
+    expect_failure(job, "b", "gives way to a launch with another script or other arguments on this host")
+    assert sorted(job.next_workers(2)) == ["a2", "b2"]
+    job.finish()
+
+
 def test_a_second_job_fails_on_all_its_hosts_but_a_spare_exits_with_0(job: LanJob) -> None:
     job.start("ab", *TWO, script=OLD, SLURM_JOB_ID="1")
     job.next_workers(2)

@@ -21,17 +21,20 @@ from typing import Any
 
 from . import _native, _torch_versions, node_name
 from ._agent import torch_adapter
+from ._agent.core import events
+from ._agent.core.workers import Phase
 from ._agent.credentials import agent_security
 from ._agent.embedded.cluster import EmbeddedCluster
 from ._agent.failures import describe_exit, shortened
 from ._agent.join_errors import print_without_traceback
-from ._agent.life import Event, Life, Phase
 from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
+from ._agent.rank_order import topology_labels, warn_if_unlike_c10d
 from ._agent.restarts import wants_warm_restarts
 from ._agent.round_setup import RoundSetup
+from ._agent.slurm import shell_warning
 from ._agent.supervisor import Supervisor
-from ._agent.torch_adapter import Feature, TorchAgent
+from ._agent.torch_adapter import Feature, TorchAgent, sorts_hosts_by_number
 from ._agent.torch_adapter import dialect as _dialect
 from ._torch_versions import rendezvous_api
 from .conf import check as _conf
@@ -82,7 +85,7 @@ class RallypointRendezvousHandler:
                 "name": name,
                 "address": address or socket.gethostname(),
                 "local_world_size": int(options.get("local_world_size", 1)),
-                "topology": [label for label in str(options.get("topology", "")).split("/") if label],
+                "topology": topology_labels(options, local_addr),
                 "data": str(options.get("data", "")),
                 "gives_evidence": options.get("diagnosis", True),
             },
@@ -95,14 +98,17 @@ class RallypointRendezvousHandler:
         if rounds_max := options.get("max_rounds_without_step"):  # An older library refuses the key.
             settings["max_rounds_without_step"] = rounds_max
         self._options, self._embedded = options, _embedded
-        self._membership = Membership(endpoints, settings, security, options)
+        self._membership = Membership(endpoints, settings, security, options, _embedded is not None)
         self._agent = self._membership.agent
         self._setup = RoundSetup(
-            self._membership, options.get("store") == "local", address, options.get("master_port", 0)
+            self._membership,
+            options.get("store") == "local",
+            address,
+            options.get("master_port", 0),
+            _embedded.check_round if _embedded else None,
         )
         self._supervisor: Supervisor | None = None  # None if the handler is used without torch's agent
         self._torch_agent: TorchAgent | None = None
-        self._life = Life()
         self._has_started = False
         self._pid = os.getpid()
         if _embedded is not None:
@@ -116,12 +122,17 @@ class RallypointRendezvousHandler:
         options, membership = self._options, self._membership
         uses = {Feature.WARM_RESTARTS: wants_warm_restarts(options), Feature.OPERATIONS: options.get("diagnosis", True)}
         self._torch_agent = TorchAgent(
-            agent, membership.fence.is_enabled, {feature for feature in uses if not uses[feature]}
+            agent, membership.settings.is_fenced, {feature for feature in uses if not uses[feature]}
         )
         if self._torch_agent.has(Feature.SUPERVISION):
-            self._supervisor = Supervisor(self._torch_agent, self._life, membership, self._setup, options)
-            if self._embedded is not None:
-                self._supervisor.on_left_after_signal = self._embedded.close
+            on_left = self._embedded.close if self._embedded else lambda _: None
+            self._supervisor = Supervisor(self._torch_agent, membership, self._setup, options, on_left)
+        if warning := shell_warning():
+            log.warning("run %s: %s", membership.run, warning)
+
+    @property
+    def _phase(self) -> Phase:
+        return self._membership.state.workers.phase
 
     def get_backend(self) -> str:
         return _torch_versions.backend_name(self._embedded is not None)
@@ -144,6 +155,8 @@ class RallypointRendezvousHandler:
             cause = round_.previous_cause or "the round has ended"
             size = "1 node" if round_.nodes == 1 else f"{round_.nodes} nodes"
             log.warning("run %s: %s; workers restart as round %d with %s", run, cause, round_.number, size)
+        elif self._embedded is not None and round_.rank == 0 and not round_.previous_cause and sorts_hosts_by_number():
+            warn_if_unlike_c10d(run, self._options, self._membership.call)
         self._has_started = True
         text = "run %s: round %d, node %s has rank %d of %d"
         log.info(text, run, round_.number, self._membership.name, round_.rank, round_.nodes)
@@ -151,16 +164,14 @@ class RallypointRendezvousHandler:
 
     def _begin_round(self) -> tuple[str, int]:
         """Joins rounds until one lasts long enough for its agents to meet. Returns MASTER_ADDR and MASTER_PORT."""
-        membership, round_ = self._membership, None
-        if self._life.phase == Phase.NEW:  # A run that is closed later stays closed, because that ends this job.
+        membership = self._membership
+        if self._phase == Phase.NEW:  # A run that is closed later stays closed, because that ends this job.
             self._setup.open()
             self._lighthouse.open()
             reopen = self._options.get("reopen")
             membership.open(None if reopen is None else _is_true(reopen))
-        self._life.take(Event.JOIN)
-        if self._supervisor is not None:
-            round_, self._supervisor.next_round = self._supervisor.next_round, None
-        round_ = round_ or membership.join()
+        membership.core.post(events.Joining())
+        round_ = (self._supervisor.take_next_round() if self._supervisor else None) or membership.join()
         while (master := self._setup.begin(round_)) is None:
             cause = membership.end_cause or "a node was lost"
             log.warning("run %s: round %d ended before its workers started: %s", membership.run, round_.number, cause)
@@ -175,37 +186,28 @@ class RallypointRendezvousHandler:
 
     def num_nodes_waiting(self) -> int:
         """If the result is above 0, the agent stops its workers and calls next_rendezvous(). That costs no restart."""
-        membership, supervisor = self._membership, self._supervisor
-        # The workers have just finished, as torch will see at its next poll.
-        if membership.is_finishing or membership.has_left:
-            return 0
-        if membership.end_cause is not None or (supervisor and supervisor.next_round):
-            return max(membership.newcomers, 1)
-        if membership.fence.frozen_since is None:
-            return membership.newcomers
-        if supervisor is None or not supervisor.can_freeze:
-            return 1  # Only the caller can stop these workers.
-        membership.check_frozen_time()
-        return 0
+        waiting = self._membership.state.nodes_waiting(self._supervisor is not None and self._supervisor.has_next_round)
+        if not waiting and not self._membership.state.outcome.is_finishing and not self._membership.has_left:
+            self._membership.check_frozen_time()
+        return waiting
 
     def shutdown(self) -> bool:
         """Ends this node's part. Workers that have failed for good close the run; otherwise the other nodes go on."""
-        has_joined = self._life.phase != Phase.NEW
-        if not self._life.take(Event.CLOSE):
+        if self._phase == Phase.CLOSED:
             return True
         atexit.unregister(self._at_exit)
         try:
-            self._close(has_joined)
+            self._close()
         finally:
             if self._embedded is not None:
                 error = sys.exc_info()[1]
                 self._embedded.close(torch_adapter.signal_of(error), has_failed=error is not None)
         return True
 
-    def _close(self, has_joined: bool) -> None:
+    def _close(self) -> None:
         try:
-            if has_joined:
-                self._report_end(sys.exc_info()[1])
+            for decision in self._membership.core.post(self._describe_end(sys.exc_info()[1])):
+                self._membership.execute(decision)
         except RallypointError as error:
             log.warning("run %s: %s", self._membership.run, error)
         self._membership.stop()
@@ -215,50 +217,27 @@ class RallypointRendezvousHandler:
             self._supervisor.close()
         if self._torch_agent is not None:
             self._torch_agent.detach()
-            if (end := self._membership.job_end) and end.state == "CANCELLED":
+            if (end := self._membership.state.outcome.job_end) and end.state == "CANCELLED":
                 print_without_traceback(end)
         if self._name_holder is not None:
             self._name_holder.close()
 
-    def _report_end(self, error: BaseException | None) -> None:
-        membership = self._membership
-        if membership.has_left or membership.was_refused or membership.is_closed:
-            return
-        # PyTorch 2.5 calls shutdown() before it raises the workers' failure.
-        failure = self._used_up_restarts()
-        if failure is None and error is not None and hasattr(error, "get_first_failure"):
+    def _describe_end(self, error: BaseException | None) -> events.Shutdown:
+        if error is None or torch_adapter.signal_of(error):
+            return events.Shutdown(is_signal=error is not None)
+        if hasattr(error, "get_first_failure"):
             rank, first = error.get_first_failure()
-            failure = f"node {membership.name}: " + describe_exit(rank, first.exitcode, first.error_file, "failed")
-        if failure is None and error is None:
-            membership.finish(30.0, unless_notice=False)
-        elif torch_adapter.signal_of(error):
-            membership.leave_after_signal()
-        else:
-            has_timed_out = isinstance(error, rendezvous_api().RendezvousTimeoutError)  # Its text names the node.
-            cause = failure or shortened(str(error) if has_timed_out else f"{type(error).__name__}: {error}")
-            ends_job = failure is not None or has_timed_out
-            # The last node closes the run in any case, or nobody would record how the job ended.
-            if (ends_job and membership.has_seat) or membership.is_alone():
-                if failure:
-                    log.error("run %s: the job fails on all nodes: %s", membership.run, failure)
-                membership.close_run(cause if ends_job else f"node {membership.name}: {cause}")
-            else:
-                membership.leave(cause, 30.0)
-
-    def _used_up_restarts(self) -> str | None:
-        """Returns the job's cause if this node's workers have failed and torch has no restart left for them."""
-        if self._supervisor is None or self._supervisor.final_failure is None:
-            return None
-        name, failure = self._membership.name, self._supervisor.final_failure
-        if restarts := self._supervisor.max_restarts:
-            return f"node {name} has used up --max_restarts={restarts}: {failure}"
-        return f"node {name} may not restart its workers (--max_restarts=0): {failure}"
+            failure = describe_exit(rank, first.exitcode, first.error_file, "failed")
+            return events.Shutdown(failure=f"node {self._membership.name}: {failure}")
+        has_timed_out = isinstance(error, rendezvous_api().RendezvousTimeoutError)  # Its text names the node.
+        text = str(error) if has_timed_out else f"{type(error).__name__}: {error}"
+        return events.Shutdown(error=shortened(text) or type(error).__name__, has_timed_out=has_timed_out)
 
     def _at_exit(self) -> None:
         """After a signal, torch does not call shutdown()."""
         if os.getpid() != self._pid:
             return
-        if self._life.phase != Phase.NEW:
+        if self._phase != Phase.NEW:
             self._membership.leave_after_signal()
         if self._embedded is not None:
             self._embedded.close(signal.SIGTERM)

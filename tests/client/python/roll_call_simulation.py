@@ -10,7 +10,7 @@ import math
 import random
 from collections.abc import Callable
 
-from rallypoint._agent.roll_call import Call, RollCall, Tally, Work
+from rallypoint._agent.core.roll_call import Call, RollCall, Tally, Work
 
 TICK_SECONDS = 0.25
 TICKS = 480
@@ -22,7 +22,9 @@ class Finding(enum.Enum):
     FINISHES = "an agent hears that all have finished"
     FINISHES_EARLY = "it hears that while a worker has not"
     RELAUNCH = "a cluster with its data replaces a round whose agents have all died"
-    EXCEPTION = "all agents were cut off in the last 10.5 s, and a round without any of them overlaps with their workers"
+    EXCEPTION = (
+        "all agents were cut off in the last 10.5 s, and a round without any of them overlaps with their workers"
+    )
     EXCEPTION_IF_EMPTY = "the same, in a cluster that has lost its data"
     SECOND_HOLDER = "any other overlap"
 

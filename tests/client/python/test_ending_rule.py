@@ -1,4 +1,4 @@
-"""The rule that ends workers, and the agent's states. Both need no process."""
+"""The rule that ends workers. It needs no process."""
 
 import dataclasses
 import random
@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 from rallypoint._agent.ending_rule import Action, Cause, Hold, NextRound, Situation, WorkerState, decide
-from rallypoint._agent.life import Event, Life, Phase
 
 SAVES = {"save": "writes model.pt"}
 BLOCKED = {"waits": True, "is_blocked": True}
@@ -46,6 +45,10 @@ LAST = {"next_round": NextRound.NONE}
         ({"seconds": 50}, {"saves_on_error": True, "error_seconds": 50}, "WAIT"),
         (LAST, {}, "WAIT"),
         ({"next_round": NextRound.LACKS_NODES}, {}, "WAIT"),
+        (LAST, {"is_blamed": True}, "SIGNAL"),
+        (LAST, {**SAVES, "is_blamed": True}, "WAIT"),
+        ({**LAST, "expects_saves": False}, {}, "SIGNAL"),
+        ({**LAST, "expects_saves": False}, SAVES, "WAIT"),
         (LAST, {"trains_on": True}, "SIGNAL"),
         (LAST, {"idle_seconds": 10}, "SIGNAL"),
         ({**LAST, "has_failed_here": True}, {}, "SIGNAL"),
@@ -81,12 +84,3 @@ def test_any_worker_is_signalled_after_save_timeout_and_killed_after_the_shutdow
         late = Situation(*(choose(list(kind)) for kind in (Cause, NextRound, Hold)), seconds=600, frozen_seconds=600)
         assert decide(late, {0: worker}) != {0: Action.WAIT}
         assert decide(dataclasses.replace(late, signalled_at=600, seconds=630), {0: worker}) == {0: Action.KILL}
-
-
-def test_an_exit_is_a_failure_only_while_the_workers_run() -> None:
-    life = Life()
-    for _ in range(2):
-        assert all(map(life.take, (Event.JOIN, Event.START, Event.END)))
-        assert not life.take(Event.FAIL)
-        assert life.take(Event.STOP) and not life.take(Event.STOP)
-    assert life.take(Event.CLOSE) and not any(map(life.take, Event)) and life.phase == Phase.CLOSED

@@ -74,6 +74,26 @@ def test_only_the_adapter_uses_private_names_of_other_objects() -> None:
     assert found == {"torch_adapter.py"}
 
 
+def test_the_core_of_the_agent_uses_no_clock_thread_or_file() -> None:
+    graph = import_graph(REPOSITORY / "client/python/rallypoint")
+    used = {name for module, names in graph.items() if module.startswith("rallypoint._agent.core") for name in names}
+    plain = {"__future__", "collections.abc", "copy", "dataclasses", "enum", "logging", "math", "typing"}
+    own = {"rallypoint._agent.known_texts", "rallypoint._reports", "rallypoint._visible", "rallypoint.errors"}
+    assert {name for name in used if not name.startswith("rallypoint._agent.core")} == plain | own
+
+
+def test_no_module_writes_a_field_of_the_core_or_of_the_membership() -> None:
+    package, found = REPOSITORY / "client/python/rallypoint", []
+    owners = re.compile(
+        r"(membership|core|state|outages|supervisor|ending|seat|workers|fence|outage|hosts|hold|outcome)$"
+    )
+    for path in [package / "torchrun.py", *(package / "_agent").rglob("*.py")]:
+        nodes = [node for node in ast.walk(ast.parse(path.read_text())) if isinstance(node, ast.Attribute)]
+        written = [node for node in nodes if isinstance(node.ctx, ast.Store)]
+        found += [f"{path.name}: {ast.unparse(node)}" for node in written if owners.search(ast.unparse(node.value))]
+    assert found == []
+
+
 @pytest.mark.parametrize(
     "statement",
     [

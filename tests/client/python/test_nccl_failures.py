@@ -103,7 +103,7 @@ def test_a_traceback_after_which_the_worker_has_communicated_is_no_cause(
 
 def failures_after(ended: dict[str, Any], *workers: Worker) -> _failures.Failures:
     membership = mock.Mock(newcomers=0, has_left=False, end_cause="over")
-    membership.fence.was_just_frozen.return_value = False
+    membership.was_just_frozen.return_value = False
     membership.round.number, membership.call.return_value = 1, {"ended": {"round": "1", **ended}}
     return _failures.Failures(membership, list(workers))
 

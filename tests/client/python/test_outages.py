@@ -16,7 +16,7 @@ from disasters import wipe
 from obedient_workers import WORKER, Nodes, is_frozen
 from processes import Process
 from rallypoint import conf
-from rallypoint._agent.roll_call import LEASE_SECONDS
+from rallypoint._agent.core.roll_call import LEASE_SECONDS
 from switching_proxy import Proxy
 from training import PYTHON, python_environment
 
@@ -54,10 +54,12 @@ signal.signal(signal.SIGTERM, save)
 """
 # The first two requests of both agents reach the store, and then their connections break.
 BROKEN_CONNECTIONS = """
-import time
+import sys, time
+sys.path.append(sys.argv[1])
 from rallypoint import _torch_versions
 from rallypoint._agent.attendance import Attendance, Place
-from rallypoint._agent.fence import Fence
+from rallypoint._agent.core.events import News, Withdraw
+from seated_cores import seated_core
 
 class Unlucky(Attendance):
     exchanges = 0
@@ -67,19 +69,19 @@ class Unlucky(Attendance):
             raise RuntimeError("Connection reset by peer")
         return result
 
-store, fences = _torch_versions.serve(0), [Fence("train", True), Fence("train", True)]
+store, cores = _torch_versions.serve(0), [seated_core(rank, 2) for rank in range(2)]
 keys, place = store.num_keys(), Place("127.0.0.1", store.port, "calls")
-agents = [Unlucky(fence, place, rank, 2, lambda fence=fence: fence.is_suspended) for rank, fence in enumerate(fences)]
-fences[0].take_news("suspended", "")
+agents = [Unlucky(core, place) for core in cores]
+cores[0].post(News("suspended"))
 while agents[0].exchanges < 4:
     time.sleep(0.05)
 assert agents[0].roll_call.result.number == 0
-fences[1].take_news("suspended", "")
-while any(fence.frozen_since for fence in fences) or agents[1].roll_call.result.number < 4:
+cores[1].post(News("suspended"))
+while any(core.state.are_workers_frozen for core in cores) or agents[1].roll_call.result.number < 4:
     time.sleep(0.05)
 assert store.num_keys() == keys + 3
-for agent in agents:
-    agent.withdraw()
+for core, agent in zip(cores, agents):
+    core.post(Withdraw())
     agent.wait_closed()
 """
 Start = Callable[..., Nodes]
@@ -309,7 +311,8 @@ def test_with_on_lost_continue_a_finished_agent_ends_and_a_spare_waits(member: N
 
 def test_broken_connections_neither_count_twice_nor_fill_the_store() -> None:
     environment = {**python_environment(), "PYTHONMALLOC": "debug"}  # It finds allocations without the GIL.
-    subprocess.run([PYTHON, "-c", BROKEN_CONNECTIONS], env=environment, check=True, timeout=120)
+    support = str(pathlib.Path(__file__).parents[2] / "support")
+    subprocess.run([PYTHON, "-c", BROKEN_CONNECTIONS, support], env=environment, check=True, timeout=120)
 
 
 def test_a_local_store_is_refused() -> None:

@@ -19,6 +19,7 @@ from rallypoint._agent.save_links import Refusal, SaveLinks
 from rallypoint._worker.save_point import VARIABLE, SavePoint
 from training import PYTHON, command_line
 
+ASSUMED = "the save is assumed, because a worker did not call job.saved()"
 Start = Callable[..., MovingJob]
 
 
@@ -93,7 +94,7 @@ def test_a_signal_to_every_process_of_a_node_loses_no_step(start: Start, names: 
         os.kill(pid, signal.SIGTERM)
     for name in names:
         job.agents[name].wait(60)
-    assert job.causes()[0].endswith("was told to stop; all workers saved first")
+    assert job.causes()[0].endswith("was told to stop; " + ("all workers saved first" if style == "saved" else ASSUMED))
     assert job.steps_of("saved", 1) == [int((job.directory / "checkpoint").read_text())] * 2
     assert len(job.events("signal")) == (2 if style == "saved" else 0)
 
@@ -115,7 +116,7 @@ def test_the_next_call_confirms_the_save_for_a_resize(start: Start) -> None:
     job = start("1:2", "a", style="next", conf="last_call_timeout=0")
     job.start_agent("b")
     check_move(job, 1, savers=1, workers=2)
-    assert job.causes() == ["the job grows by node b; all workers saved first"]
+    assert job.causes() == [f"the job grows by node b; {ASSUMED}"]
 
 
 def test_an_exit_after_a_save_does_not_finish_the_job(start: Start) -> None:

@@ -2,13 +2,15 @@
 
 import os
 import threading
-from collections.abc import Iterator
 from unittest import mock
 
 import pytest
-from rallypoint._agent import fence as fence_module
-from rallypoint._agent.roll_call import LEASE_SECONDS, Call, RollCall, Tally, Work
+from rallypoint._agent import driver
+from rallypoint._agent.core import effects, events
+from rallypoint._agent.core.roll_call import LEASE_SECONDS, Call, RollCall, Tally, Work
+from rallypoint._agent.core.values import Settings
 from roll_call_simulation import Design, Finding, Simulation
+from scripted_core import ScriptedCore
 
 SEEDS = range(int(os.environ.get("RALLYPOINT_ROLL_CALL_SEEDS", "500")))
 
@@ -86,58 +88,63 @@ def test_only_an_agent_that_has_arrived_waits_before_it_rejoins() -> None:
     assert rule.withdraw() == 15.5 and RollCall().withdraw() < 0
 
 
-@pytest.fixture
-def clock() -> Iterator[mock.Mock]:
-    with mock.patch.object(fence_module, "time") as time:
-        time.monotonic.return_value = 100
-        yield time.monotonic
+def answer_calls(core: ScriptedCore) -> int:
+    """Completes all calls that are due, and returns their number."""
+    round_, before = core.state.seat.round, core.state.fence.last_call.number
+    for _ in range(5):
+        core.post(events.Attend(round_))
+        if arrival := core.state.fence.roll_call.arrival:
+            core.post(events.RollCallHeard(round_, arrival))
+    return core.state.fence.last_call.number - before
 
 
-def thawed_fence() -> tuple[fence_module.Fence, RollCall]:
-    fence = fence_module.Fence("train", is_enabled=True)
-    rule = fence.begin_roll_call()
-    fence.take_news("suspended", "")
-    assert fence.frozen_since == 100
-    complete_calls(rule, 100)
-    fence.continue_with_lease()
-    assert fence.frozen_since is None
-    return fence, rule
+def thawed_core() -> ScriptedCore:
+    core = ScriptedCore(has_roll_calls=True)
+    core.post(events.News("suspended"))
+    assert core.state.are_workers_frozen
+    answer_calls(core)
+    assert not core.state.are_workers_frozen
+    return core
 
 
 @pytest.mark.parametrize("news", ["broken", "closed", "lost"])
-def test_the_end_of_the_round_freezes_thawed_workers_until_a_hold_lets_them_save(clock: mock.Mock, news: str) -> None:
-    fence, rule = thawed_fence()
-    fence.take_news(news, "")
-    fence.continue_with_lease()
-    assert fence.frozen_since is not None and complete_calls(rule, 102) == 0
-    fence.end_freeze()
-    fence.freeze_without_lease()
-    assert fence.frozen_since is None
+def test_the_end_of_the_round_freezes_thawed_workers_until_a_hold_lets_them_save(news: str) -> None:
+    core = thawed_core()
+    core.post(events.News(news))
+    core.run(2)
+    assert answer_calls(core) == 0 and core.state.are_workers_frozen
+    core.post(events.LiftFence(), events.Tick(have_workers=True))
+    assert not core.state.are_workers_frozen
 
 
 @pytest.mark.parametrize("is_resumed", [False, True])
-def test_the_end_of_the_lease_freezes_only_a_suspended_agent(clock: mock.Mock, is_resumed: bool) -> None:
-    fence, _ = thawed_fence()
+def test_the_end_of_the_lease_freezes_only_a_suspended_agent(is_resumed: bool) -> None:
+    core = thawed_core()
     if is_resumed:
-        fence.take_news("resumed", "")
-    clock.return_value = 110
-    fence.freeze_without_lease()
-    assert (fence.frozen_since is None) == is_resumed
+        core.post(events.News("resumed"))
+    core.run(LEASE_SECONDS + 0.1)
+    assert core.state.are_workers_frozen != is_resumed
 
 
-def test_a_blocked_log_does_not_hold_up_the_thread_that_ends_leases(clock: mock.Mock) -> None:
-    fence, _ = thawed_fence()
-    clock.return_value, meeting = 110, threading.Barrier(2, timeout=30)
-    with mock.patch.object(fence_module.log, "log", lambda *_: meeting.wait()):
-        fence.freeze_without_lease()
-        meeting.wait()
-    assert fence.frozen_since == 110
+def test_a_blocked_log_does_not_hold_up_a_freeze() -> None:
+    core, freezes, may_log = driver.Driver(Settings("train", "a", 1)), threading.Semaphore(0), threading.Event()
+    core.execute_with(effects.Freeze, lambda _: freezes.release())
+    core.post(events.WorkersStarted(1))
+    with mock.patch.object(driver.log, "log", lambda *_: may_log.wait()):
+        poster = driver.start_thread("news", core.post, events.News("suspended"))
+        try:
+            assert all(freezes.acquire(timeout=30) for _ in range(2))
+        finally:
+            may_log.set()
+            poster.join()
+    core.post(events.WorkersGone())
+    core.close()
 
 
-def test_a_long_outage_excuses_no_failure(clock: mock.Mock) -> None:
-    fence, rule = thawed_fence()
-    assert fence.was_just_frozen()
-    clock.return_value = 111
-    complete_calls(rule, 111)
-    fence.continue_with_lease()
-    assert not fence.was_just_frozen()
+def test_a_long_outage_excuses_no_failure() -> None:
+    core = thawed_core()
+    assert core.state.fence.was_just_frozen(core.now)
+    for _ in range(11):
+        core.run(1)
+        answer_calls(core)
+    assert not core.state.fence.was_just_frozen(core.now)

@@ -1,21 +1,21 @@
 """The code that runs in torchrun's agent. Only rallypoint.torchrun imports it.
 
-life           the agent's states and events
-supervisor     turns the steps of torch's agent into these events, and decides what a failure costs
+core           decides, without I/O; driver gives it the events of all threads, and executes its effects
+supervisor     turns the steps of torch's agent into events, and finds out what a failure costs
 torch_adapter  has all private names of PyTorch, and checks them at the start
 membership     joins the run, receives its news and leaves it; join_notices and join_errors tell the user
 embedded       runs the members of the backend rallypoint-embedded
-fence          decides when the workers are frozen
-outages        notices that the cluster is away; roll_call has the rule of on_lost=peers, and attendance its messages
+outages        has the waits of on_lost=peers and on_lost=continue; attendance carries the roll calls
 round_ends     finds out why a round has ended, and which node that costs a restart
 credentials    finds the agent's login, and keeps its password from the workers
+slurm          finds out whether the agent is Slurm's task; compat reads RALLYPOINT_COMPAT
+rank_order     gives the labels for rank_order=numeric
 node_check     runs the user's check before each join; node_facts finds the node's versions and devices
 round_setup    opens the TCPStore ports and prepares the workers' environment; lighthouse opens the port for torchft
 restarts       ends torch's pauses early; warm keeps interpreters for warm restarts
-saves          agrees on planned saves, and announces signals; save_links talks to the workers
+saves          executes planned saves, and announces signals; save_links talks to the workers
 failures       finds the worker that raised first; victims tells its own error from a consequence
 hangs          notices workers that stand still, and sends evidence from their probes; steps reports their steps
 ending         ends workers as ending_rule decides, from the facts of worker_watch, writes and outlook
-round_hold     keeps the next round from starting meanwhile
 processes      freezes, continues and signals workers
 """

@@ -1,4 +1,4 @@
-"""Carries the roll calls of one round (roll_call.py) through the TCPStore of rank 0's agent.
+"""Carries the roll calls of one round (core/roll_call.py) through the TCPStore of rank 0's agent.
 
 Each agent overwrites one key with its newest arrival. Rank 0 reads these keys, and overwrites one with the newest
 result. So the store does not grow, and a request that is repeated on a new connection counts once. The agents poll,
@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
 from .. import _torch_versions
-from .fence import Fence
-from .roll_call import Call, Mark, Tally, Work
+from .core.events import Attend, RollCallHeard
+from .core.roll_call import Call, Mark, RollCall, Tally, Work
+from .driver import Driver, start_thread
 
-_TICK_SECONDS = 0.1  # well within the margin of the lease
+_TICK_SECONDS = 0.1
 _POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.01, 0.25
 _POLL_SECONDS_PER_NODE = 0.0005  # The nodes of a large job ask less often.
 _CONNECT_SECONDS = 2.0
@@ -47,41 +47,34 @@ class Place(NamedTuple):
 
 
 class Attendance:
-    """Create it before the workers start. One thread uses the store, which may block, and another ends the lease."""
+    """Create it when the round has roll calls, and before the workers start. Its thread uses the store."""
 
-    def __init__(self, fence: Fence, place: Place, rank: int, nodes: int, is_cluster_away: Callable[[], bool]) -> None:
-        self.roll_call = fence.begin_roll_call()
-        self._fence, self._place, self._rank, self._nodes = fence, place, rank, nodes
-        self._is_cluster_away = is_cluster_away
-        self._tally = Tally(0, nodes)
+    def __init__(self, core: Driver, place: Place) -> None:
+        self._core, self._place, self._round = core, place, core.state.seat.round
+        self._rank, self._nodes = self._round.rank, self._round.nodes
+        self._tally = Tally(0, self._nodes)
         self._store: Any = None
         self._has_made_keys = False
         self._used_at = time.monotonic()
         with contextlib.suppress(*_STORE_ERRORS):
             self._connect(lambda: True)
-        self._thread = threading.Thread(target=self._run, name="rallypoint-roll-call", daemon=True)
-        self._thread.start()
-        threading.Thread(target=self._watch_lease, name="rallypoint-lease", daemon=True).start()
+        self._thread = start_thread("roll-call", self._run)
+
+    @property
+    def roll_call(self) -> RollCall:
+        state = self._core.state
+        if state.seat.serial == self._round.serial and state.fence.roll_call is not None:
+            return state.fence.roll_call
+        (over := RollCall()).withdraw()  # The agent has another round.
+        return over
 
     @property
     def is_over(self) -> bool:
         return self.roll_call.has_withdrawn or self.roll_call.result.work != Work.RUNNING
 
-    def withdraw(self) -> float:
-        """Returns the seconds for which the workers of other nodes may still run on this agent's word."""
-        with self._fence.lock:
-            until = self.roll_call.withdraw()
-        self._fence.freeze_without_lease()
-        return max(0.0, until - time.monotonic()) if self._nodes > 1 else 0.0
-
     def wait_closed(self) -> None:
         """A thread that returns from torch while the interpreter ends would abort the process."""
         self._thread.join(_LAST_RESULT_SECONDS + _TORCH_CONNECT_SECONDS)
-
-    def _watch_lease(self) -> None:
-        while not self.roll_call.has_withdrawn:
-            self._fence.freeze_without_lease()
-            time.sleep(_TICK_SECONDS)
 
     def _run(self) -> None:
         while not self.is_over:
@@ -99,11 +92,8 @@ class Attendance:
         """Takes part in one call, or pauses if none is due."""
         pause = _POLL_SECONDS_MIN + _POLL_SECONDS_PER_NODE * self._nodes
         while arrival := self._due_arrival():
-            result = self._exchange(arrival)
-            with self._fence.lock:
-                self.roll_call.hear(time.monotonic(), result)
+            self._core.post(RollCallHeard(self._round, self._exchange(arrival)))
             if self.roll_call.arrival is None:
-                self._fence.continue_with_lease()
                 return
             time.sleep(pause)
             pause = max(pause, min(1.5 * pause, _POLL_SECONDS_MAX))
@@ -112,15 +102,17 @@ class Attendance:
         time.sleep(_TICK_SECONDS)
 
     def _due_arrival(self) -> Call | None:
-        if not self._is_cluster_away() or self.is_over:
+        if not self._core.state.is_cluster_away or self.is_over:
             return None
         if self._store is None and not (self._is_idle() and self._connect(self._is_idle)):
             return None
-        with self._fence.lock:
-            return self.roll_call.attend(time.monotonic(), self._fence.work, self._fence.marks)
+        self._core.post(Attend(self._round))
+        roll_call = self.roll_call
+        return None if roll_call.has_withdrawn else roll_call.arrival
 
     def _is_idle(self) -> bool:
-        return self._fence.frozen_since is not None or self._fence.work != Work.RUNNING
+        state = self._core.state
+        return state.fence.frozen_since is not None or state.outcome.work != Work.RUNNING
 
     def _connect(self, is_idle: Callable[[], bool]) -> bool:
         """Older versions of PyTorch hold the GIL while they connect. That would delay a freeze, so no worker may run."""
@@ -159,7 +151,7 @@ class Attendance:
 
     def _confirm_last_result(self) -> None:
         """The store ends with rank 0's agent. This further call gets no result, so it gives no lease."""
-        last = Call(self.roll_call.result.number + 1, self._fence.work)
+        last = Call(self.roll_call.result.number + 1, self._core.state.outcome.work)
         self._write(self._rank, last)
         deadline = time.monotonic() + _LAST_RESULT_SECONDS
         while self._rank == 0 and not self._count(last.number) and time.monotonic() < deadline:

@@ -9,11 +9,14 @@ import signal
 import time
 
 from .._visible import visible
-from .ending_rule import Action, Cause, Hold, NextRound, Situation, WorkerState, decide, reason_to_spare
+from .compat import Compat
+from .core import events
+from .core.hold import Hold
+from .ending_rule import Action, Cause, NextRound, Situation, WorkerState, decide, reason_to_spare
+from .failures import shortened
 from .membership import Membership, log
 from .outlook import Outlook
 from .processes import WorkerProcesses, descendants, send, send_to_group
-from .round_hold import RoundHold
 from .saves import Saves
 from .worker import Worker, ask
 from .worker_watch import WorkerWatch
@@ -32,16 +35,18 @@ class Limits:
     grace_seconds: float
     is_grace_chosen: bool
     allows_restarts: bool
+    compat: Compat
 
 
 class Ending:
     """Create it when the workers start."""
 
-    def __init__(self, membership: Membership, workers: list[Worker], saves: Saves, limits: Limits) -> None:
-        self.is_told_to_stop = False  # The agent itself ends.
-        self.has_failed_here = False
+    def __init__(
+        self, membership: Membership, workers: list[Worker], processes: WorkerProcesses, saves: Saves, limits: Limits
+    ) -> None:
         self._membership, self._workers, self._saves, self._limits = membership, workers, saves, limits
-        self._hold, self._outlook = RoundHold(membership, workers), Outlook(membership, limits.allows_restarts)
+        self._core, self._processes = membership.core, processes
+        self._outlook = Outlook(membership, limits.allows_restarts)
         self._timed_at: float | None = None  # None until the agent begins to end the workers
         self._running_seconds = self._frozen_seconds = 0.0
         self._watches: dict[int, WorkerWatch] = {}  # by rank, until the worker ends or is killed
@@ -89,44 +94,42 @@ class Ending:
             self._act(self._decide(signalled_at, grace_seconds), number)
             self._signal_scripts(number)
         self._pause(_KILL_SECONDS)
-        self.close()
+        self._core.post(events.WorkersGone())
 
     def may_continue_after_stop(self, frozen_since: float) -> bool:
         """The guard's thread calls this when the agent runs again."""
         return self._membership.keeps_seat_after_stop(frozen_since, self._may_complete_frozen_save)
 
-    def close(self) -> None:
-        self._hold.close()
+    def have_workers(self) -> bool:
+        """Any thread may ask."""
+        return any(worker.is_alive() for worker in [*self._workers, *self._scripts.values()])
+
+    @property
+    def _is_told_to_stop(self) -> bool:
+        return self._core.state.workers.is_told_to_stop
 
     def _continue_frozen_save(self) -> None:
-        membership = self._membership
-        if membership.fence.frozen_since is not None and self._may_complete_frozen_save():
-            log.warning("run %s: the cluster holds the next round, so the workers complete their save", membership.run)
-            membership.fence.end_freeze()
+        if self._membership.is_frozen:
+            self._may_complete_frozen_save()
 
     def _may_complete_frozen_save(self) -> bool:
         """The loss of a machine that also had a member can freeze the other nodes just before their round ends."""
-        if self._membership.end_cause is None or not self._may_get_hold() or self.is_told_to_stop:
+        state = self._core.state
+        if state.seat.end_cause is None or not state.may_get_hold or state.workers.is_told_to_stop:
             return False
         writings = (Writes(worker.pid).look() for worker in self._workers if worker.is_alive())
         is_saving = self._saves.saving_ranks() or any(writing and not writing.is_on_trial for writing in writings)
-        return bool(is_saving or self._has_seen_save() or self._hold.reason) and self._hold.confirm()
-
-    def _may_get_hold(self) -> bool:
-        """A frozen agent takes any blame for the loss of its seat, also that for its own worker's failure."""
-        return (self._membership.has_seat or self.has_failed_here) and not self._membership.is_closed
+        if not (is_saving or self._has_seen_save() or state.hold.reason):
+            return False
+        self._core.post(events.SaveIsFrozen())
+        self._core.wait_for(lambda state: not state.hold.tries_left)
+        return self._core.state.hold.may_complete_save
 
     def _has_seen_save(self) -> bool:
         return any(state.save for state in list(self._states.values()))  # The guard's thread asks too.
 
     def _hold_state(self) -> Hold:
-        """Workers that the fence has frozen wait for the cluster only in the middle of a save."""
-        state = self._hold.state
-        if self._membership.fence.frozen_since is None:
-            return state
-        may_continue = self._may_get_hold() and state in (Hold.CONFIRMED, Hold.EXPIRED)
-        # The fence does not reach a script whose shell has ended.
-        return Hold.EXPIRED if may_continue and self._has_seen_save() and not self._scripts else Hold.LOST
+        return self._core.state.hold_for_ending(self._has_seen_save())
 
     def _seconds(self) -> float:
         """Returns the time that the workers have had."""
@@ -140,8 +143,8 @@ class Ending:
         return self._running_seconds
 
     def _pause(self, seconds: float) -> None:
-        deadline, workers = time.monotonic() + seconds, [*self._workers, *self._scripts.values()]
-        while any(worker.is_alive() for worker in workers) and time.monotonic() < deadline:
+        deadline = time.monotonic() + seconds
+        while self.have_workers() and time.monotonic() < deadline:
             time.sleep(_EXIT_POLL_SECONDS)
 
     def _decide(self, signalled_at: float | None, grace_seconds: float) -> dict[int, Action]:
@@ -152,27 +155,33 @@ class Ending:
             for watch in self._watches.values():
                 watch.note_freeze()
         is_seen = True
-        if self._watches and not self.is_told_to_stop and self._membership.fence.frozen_since is None:
+        if self._watches and not self._is_told_to_stop and not self._membership.is_frozen:
             self._outlook.refresh()
             is_seen = self._look()
         saved = self._saves.saved_pids()
         states = {rank: self._states.get(rank, WorkerState()) for rank in self._watches}
-        states = {rank: dataclasses.replace(state, has_saved=rank in saved) for rank, state in states.items()}
+        for rank, state in states.items():
+            states[rank] = dataclasses.replace(state, has_saved=rank in saved, is_blamed=self._is_blamed(rank))
         hold = self._hold_state()
         situation = Situation(
             cause=self._cause(),
             next_round=self._outlook.next_round,
             hold=hold if is_seen or hold == Hold.LOST else Hold.EXPIRED,
-            has_failed_here=self.has_failed_here,
+            has_failed_here=self._core.state.workers.has_failed_here,
             seconds=seconds,
             signalled_at=signalled_at,
             frozen_seconds=self._frozen_seconds,
             save_seconds=self._limits.save_seconds,
             grace_seconds=grace_seconds,
             is_grace_chosen=self._limits.is_grace_chosen,
+            expects_saves=self._limits.compat > Compat.V0_3,
         )
         self._report(situation, states)
         return decide(situation, states)
+
+    def _is_blamed(self, rank: int) -> bool:
+        """Rank 0 looks the same while it evaluates before it writes the model."""
+        return rank != 0 and self._limits.compat == Compat.NONE and self._outlook.blames_for_hang(rank)
 
     def _adopt_script(self, watch: WorkerWatch) -> None:
         """Torch lets a script outlive its shell, although the next round gives its rank to another worker."""
@@ -180,7 +189,7 @@ class Ending:
         if watch.script_pid == shell.pid:
             return
         self._scripts[shell.rank] = script = Worker(shell.rank, watch.script_pid, shell.folder)
-        self._hold.adopt(script)
+        self._processes.adopt([script.pid])
         with contextlib.suppress(OSError):
             if os.getpgid(script.pid) != shell.pid:
                 self._unsignalled.add(shell.rank)
@@ -206,20 +215,21 @@ class Ending:
                 send([watch.worker.pid], number)
 
     def _cause(self) -> Cause:
-        if self.is_told_to_stop:
+        if self._is_told_to_stop:
             return Cause.TOLD_TO_STOP
-        is_failure = self.has_failed_here and not self._membership.newcomers  # It may not be reported yet.
+        state = self._core.state
+        is_failure = state.workers.has_failed_here and not state.seat.newcomers  # It may not be reported yet.
         return self._outlook.cause or (Cause.FAILURE if is_failure else Cause.PLANNED)
 
     def _look(self) -> bool:
         """Returns False if the workers were frozen meanwhile, so that nothing is known about them."""
         watches, asked_at, states = self._watches, time.monotonic(), {}
-        if self._hold.state != Hold.EXPIRED:
+        if self._core.state.hold.state != Hold.EXPIRED:
             answers = ask([watch.worker for watch in watches.values()], b"t")
             saving, saved = self._saves.saving_ranks(), self._saves.saved_pids()
             for (rank, watch), answer in zip(watches.items(), answers):
                 states[rank] = watch.look(answer, rank in saving, rank in saved)
-        if self._hold.was_frozen_since(asked_at):
+        if self._core.state.hold.was_frozen_since(asked_at):
             for watch in watches.values():
                 watch.note_freeze()
             return False
@@ -229,8 +239,9 @@ class Ending:
     def _report(self, situation: Situation, states: dict[int, WorkerState]) -> None:
         reasons = {rank: visible(text) for rank, state in states.items() if (text := reason_to_spare(situation, state))}
         first = min(reasons, key=lambda rank: not states[rank].save, default=None)
-        is_early = self.has_failed_here and situation.seconds < _FAILURE_REPORT_SECONDS
-        self._hold.reason = "" if first is None or is_early else f"rank {first} {reasons[first]}"
+        is_early = situation.has_failed_here and situation.seconds < _FAILURE_REPORT_SECONDS
+        reason = "" if first is None or is_early else f"rank {first} {reasons[first]}"
+        self._core.post(events.WorkersSpared(shortened(reason)))
         for rank in sorted(reasons.keys() - self._logged) if situation.seconds >= _REPORT_SECONDS else []:
             self._logged.add(rank)
             text = "run %s: the round is over, but rank %d %s; it gets up to %g s (%s)"

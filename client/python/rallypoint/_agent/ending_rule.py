@@ -11,6 +11,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 
+from .core.hold import Hold
 from .victims import CLEAN_UP_SECONDS
 from .writes import QUIET_SECONDS
 
@@ -21,15 +22,6 @@ class Action(enum.Enum):
     KILL = enum.auto()
     KILL_BLOCKED = enum.auto()  # It waits in native code, where Python runs no signal handler.
     KILL_SAVED = enum.auto()  # A signal handler could write over the checkpoint, or wait for ranks that are gone.
-
-
-class Hold(enum.Enum):
-    """Whether the cluster keeps the next round from starting."""
-
-    CONFIRMED = enum.auto()  # or it is not needed
-    UNAVAILABLE = enum.auto()  # The workers get only what torch gives them.
-    EXPIRED = enum.auto()  # The workers are frozen until the cluster answers.
-    LOST = enum.auto()  # Other workers may have their ranks.
 
 
 class NextRound(enum.Enum):
@@ -58,6 +50,7 @@ class Situation:
     save_seconds: float = 600.0  # save_timeout
     grace_seconds: float = 30.0  # from the signal to the kill
     is_grace_chosen: bool = False  # by the user
+    expects_saves: bool = True  # Release 0.3.0 gave no time to workers that had not begun to save.
 
     @property
     def spare_seconds(self) -> float:
@@ -77,6 +70,7 @@ class WorkerState:
     saves_on_error: bool = False  # It is in a `try` statement that saves after an exception.
     error_seconds: float | None = None  # the age of the exception that it handles
     is_blocked: bool = False  # It has stood in one wait since its signal, and has run no handler.
+    is_blamed: bool = False  # The other ranks have waited for it in vain.
 
 
 _SAVE_START_SECONDS = 1.0  # Any exception's handler gets so long to begin a save.
@@ -104,7 +98,8 @@ def reason_to_spare(situation: Situation, worker: WorkerState) -> str:
         return ""
     if _is_saving(situation, worker):
         return worker.save
-    return _reason_to_expect_save(situation, worker) if situation.signalled_at is None else ""
+    is_in_time = situation.expects_saves and situation.signalled_at is None
+    return _reason_to_expect_save(situation, worker) if is_in_time else ""
 
 
 def _is_saving(situation: Situation, worker: WorkerState) -> bool:
@@ -124,7 +119,7 @@ def _reason_to_expect_save(situation: Situation, worker: WorkerState) -> str:
     if worker.saves_on_error and (worker.error_seconds is not None or situation.seconds < CLEAN_UP_SECONDS):
         return "may save after an exception"
     # Torch's own backends signal such a worker only when a node asks for the next round.
-    if situation.next_round != NextRound.FOLLOWS and not situation.has_failed_here:
+    if situation.next_round != NextRound.FOLLOWS and not situation.has_failed_here and not worker.is_blamed:
         return "still works, and no round can follow now"
     return ""
 

@@ -156,7 +156,7 @@ class Failures:
         """Call this before the agent stops the workers because one has failed, on this node or another."""
         if self._stopped is not None:
             return
-        if not self._membership.fence.was_just_frozen():
+        if not self._membership.was_just_frozen():
             deadline, failing = time.monotonic() + CLEAN_UP_SECONDS, self._cleaning_up(self._workers)
             if failing and self._has_worker_failed():
                 while failing and time.monotonic() < deadline:
@@ -253,7 +253,7 @@ class Failures:
     def _announce_last_restart(self) -> None:
         """The other agents then know that no round follows if this node is blamed (outlook.py)."""
         membership, is_due, self._is_last_restart = self._membership, self._is_last_restart, False
-        if is_due and not membership.fence.was_just_frozen():
+        if is_due and not membership.was_just_frozen():
             request = {"run": membership.run, "node": membership.name, "incarnation": membership.incarnation}
             with contextlib.suppress(RallypointError):
                 membership.call("Rendezvous/Promise", {**request, "for_ms": _BLAME_MS, "reason": NO_RESTART_LEFT}, 2.0)

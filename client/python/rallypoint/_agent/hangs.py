@@ -215,9 +215,9 @@ class _HangWatch:
     def _step(self, news: Message | None, limit: float) -> None:
         observe(self._workers)
         now, inquiry = time.monotonic(), int(news["inquiry"]) if news else 0
-        if self._membership.wants_stall_limit and self._membership.fence.frozen_since is None:
+        if self._membership.wants_stall_limit and not self._membership.is_frozen:
             self._check_probes(now)
-        if self._membership.fence.was_just_frozen():  # The fence has stopped them, which is no hang.
+        if self._membership.was_just_frozen():  # The fence has stopped them, which is no hang.
             for worker in self._workers:
                 worker.moved_at = now
         elif news is None or not inquiry:
@@ -261,7 +261,7 @@ class _HangWatch:
             evidence.add(worker, has_moved=worker.moved_at > began)
             if worker.moved_at <= began and (link := open_exception(worker)) and not is_consequence(worker, link):
                 log_exception(self._membership.run, worker, link[0], link[2])
-        if not self._membership.fence.was_just_frozen() and not self._is_over():
+        if not self._membership.was_just_frozen() and not self._is_over():
             self._send(inquiry=inquiry, evidence=evidence.fitted(stack_bytes_max))
             self._answered = inquiry
             self._still = {

@@ -2,37 +2,24 @@
 
 from __future__ import annotations
 
-import dataclasses
 import sys
 from typing import Any
 
 from .._torch_versions import rendezvous_api
 from .._visible import visible
 from ..errors import AlreadyExists, Cancelled, DeadlineExceeded, PermissionDenied, RallypointError, Unavailable
-from .known_texts import is_plain_cancellation
-
-_VERBS = {"SUCCEEDED": "has succeeded", "FAILED": "has failed", "CANCELLED": "was cancelled", "CLOSED": "was closed"}
+from .core.values import JobEnd
 
 
-@dataclasses.dataclass(frozen=True)
-class JobEnd:
-    job: str
-    state: str  # a final state of the job, or CLOSED for a run that has outlived its job
-    cause: str
-
-    def __str__(self) -> str:
-        has_cause = self.cause and not is_plain_cancellation(self.cause)
-        return f"job {self.job} {_VERBS[self.state]}" + (f": {visible(self.cause)}" if has_cause else "")
-
-    def error(self) -> Any:
-        """A new launch opens any other job by itself."""
-        advice = "; to run it again, add --rdzv_conf=reopen=true" if self.state == "CANCELLED" else ""
-        return rendezvous_api().RendezvousClosedError(f"{self}{advice}")
+def end_error(end: JobEnd) -> Any:
+    """A new launch opens any other job than a cancelled one by itself."""
+    advice = "; to run it again, add --rdzv_conf=reopen=true" if end.state == "CANCELLED" else ""
+    return rendezvous_api().RendezvousClosedError(f"{end}{advice}")
 
 
 def print_without_traceback(end: JobEnd) -> None:
     """Makes the program end with one line if torch's error reaches the top. A program can still catch that error."""
-    print_exception, reason = sys.excepthook, end.error()
+    print_exception, reason = sys.excepthook, end_error(end)
 
     def excepthook(kind: type[BaseException], error: BaseException, traceback: Any) -> None:
         if isinstance(error, type(reason)) or hasattr(error, "get_first_failure"):  # Workers fail when others end.

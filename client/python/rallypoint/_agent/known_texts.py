@@ -19,3 +19,8 @@ def is_worker_failure(cause: str) -> bool:
 def is_plain_cancellation(cause: str) -> bool:
     """Returns True for the cause of a job that was cancelled without one."""
     return cause == "cancelled"
+
+
+def is_agent_gone(gone_reason: str) -> bool:
+    """Returns True if a node's agent has left or its connection has closed, and False if it has only been silent."""
+    return gone_reason == "left" or gone_reason.startswith(("left: ", "was lost: its connection broke and "))

@@ -1,4 +1,4 @@
-"""One node's membership in a run: joining, the news of its round, and leaving.
+"""One node's membership in a run: the calls with which it joins, hears of its round, and leaves. core/ decides.
 
 A background thread receives the news. All waits raise torch's rendezvous errors.
 """
@@ -6,9 +6,6 @@ A background thread receives the news. All waits raise torch's rendezvous errors
 from __future__ import annotations
 
 import contextlib
-import dataclasses
-import functools
-import logging
 import secrets
 import threading
 import time
@@ -30,19 +27,22 @@ from ..errors import (
 )
 from ..jobs import FINAL
 from ..security import Security
-from .fence import Fence
-from .join_errors import JobEnd, access_error, refusal_error, silence_error
+from .compat import Compat, read_compat
+from .core import effects, events
+from .core.step import END_SECONDS, State
+from .core.values import SAVE_SECONDS, UNIMPLEMENTED, JobEnd, Round, Settings
+from .driver import Driver, log, start_thread
+from .join_errors import access_error, end_error, refusal_error, silence_error
 from .join_notices import JoinNotices
 from .node_check import NodeCheck
 from .node_facts import node_facts
 from .outages import Outages
-from .roll_call import Work
 from .round_ends import costs_restart, has_caused_end, names_in, previous_from_history
+from .slurm import is_task_of_step
 
-log = logging.getLogger("rallypoint.torchrun")
+__all__ = ["Membership", "Message", "Round", "log"]
 
 Message = dict[str, Any]  # a protobuf message as JSON
-_UNIMPLEMENTED = 12  # gRPC's code
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
 _CHECK_POLL_SECONDS = _RETURN_POLL_SECONDS = 0.25
 _FINISH_TRY_SECONDS = 5.0
@@ -52,100 +52,107 @@ _FINISH_WAITS = (
 )
 
 
-@dataclasses.dataclass(frozen=True)
-class Round:
-    number: int = 0
-    attempt: int = 0
-    nodes: int = 0
-    world_size: int = 0
-    rank: int = 0  # of this node
-    previous_cause: str = ""  # why the round before ended
-    follows_worker_failure: bool = False
+def _core_settings(settings: Message, options: Message, embedded_hosts: str) -> Settings:
+    config, on_lost = settings["config"], options.get("on_lost")
+    is_impatient = "join_timeout_ms" not in config and read_compat() == Compat.NONE
+    return Settings(
+        run=settings["run"],
+        name=settings["node"]["name"],
+        incarnation=secrets.randbits(63) + 1,
+        is_fenced=settings["fenced"],
+        watches_outages=on_lost == "peers" or (on_lost == "continue" and read_compat(is_strict=True) > Compat.V0_3),
+        min_nodes=int(config["min_nodes"]),
+        join_seconds=config.get("join_timeout_ms", 600_000) / 1000,
+        save_seconds=options.get("save_timeout", SAVE_SECONDS),
+        reruns=options.get("restart_after_signal", True),
+        embedded_hosts=embedded_hosts,
+        are_tasks_final=bool(embedded_hosts) and is_impatient and is_task_of_step(),
+    )
+
+
+def news_of(news: Message) -> events.News:
+    """Takes the JSON of client/c/agents.cc."""
+    fields = news["what"], news["text"], news["count"], news["deferred"], news["code"], news.get("reason", "")
+    return events.News(*fields, seat=news.get("round"))
 
 
 class Membership:
     def __init__(
-        self, endpoints: list[str], settings: Message, security: Security, options: Message | None = None
+        self, endpoints: list[str], settings: Message, security: Security, options: Message, is_embedded: bool
     ) -> None:
         """`settings` are those of rp_agent_open. `options` are the agent's own keys of --rdzv_conf."""
-        self.run: str = settings["run"]
-        self.name: str = settings["node"]["name"]
-        self.fence = Fence(self.run, settings["fenced"])
-        ask = functools.partial(self.call, "Rendezvous/Watch", {"run": self.run})  # is answered at once
-        self.outages = Outages(self.run, (options or {}).get("on_lost", "stop"), self.fence, ask)
+        self.settings = _core_settings(settings, options, ", ".join(endpoints) if is_embedded else "")
+        self.run, self.name, self.incarnation = self.settings.run, self.settings.name, self.settings.incarnation
+        self.join_seconds = self.settings.join_seconds
         self.wants_stall_limit = bool(settings["config"].get("stall_ms"))
-        self.asks_for_diagnosis = self.wants_stall_limit or bool((options or {}).get("diagnosis"))
-        self._check = NodeCheck(self, settings.get("job_key", ""), options or {})
+        self.asks_for_diagnosis = self.wants_stall_limit or bool(options.get("diagnosis"))
+        self._check = NodeCheck(self, settings.get("job_key", ""), options)
         self._notices = JoinNotices(self.run, settings["config"])
-        self.incarnation = secrets.randbits(63) + 1
         self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
         abilities = {"resumable": True, "agrees_on_saves": True, "notes": True}
         self.agent = _native.Agent(self.native, {**settings, "node": node, "facts": node_facts(), **abilities})
-        self.round = Round()  # the newest one in which this node had a seat
-        self.end_cause: str | None = None  # None until that round is over
-        self.newcomers = 0  # nodes for which the workers should restart
-        self.has_seat = False
-        self.is_closed = False
-        self.is_cluster_dead = False  # Only embedded members can be known to be dead.
-        self.round_of_dead_cluster: Round | None = None
-        # It is told whether the workers were frozen. True means that empty embedded members have run no round since.
-        self.is_cluster_new: Callable[[bool], bool] = lambda _: False
-        self.hold_expires_at: float | None = None  # set while workers outlive their round; see round_hold.py
-        self.job_separator = "--rdzv_id"  # what keeps two jobs apart
-        self.was_refused = False
-        self.job_end: JobEnd | None = None  # set when this launch is known to have failed, or was cancelled
-        self.has_left = False
-        self.is_finishing = False  # The cluster is being told that the workers have ended well.
-        self.stopped_first = False  # The agent began to end its workers while their round was intact.
-        self.signal_outcome = ""  # is appended to the reason for leaving after a signal
-        # It gets the numbers of the round and of a save. If it returns False, the save is refused.
-        self.on_save: Callable[[int, int], bool] = lambda *_: False
-        self.join_seconds: float = settings["config"].get("join_timeout_ms", 600_000) / 1000
-        self._created_at = time.time()
+        self.core = Driver(self.settings)
+        self.core.execute_with(effects.Call, self._execute_call)
+        self.outages = Outages(self.core, wants_roll_calls=options.get("on_lost") == "peers")
+        # Embedded members do not return after the job's end.
+        self._do_spares_wait = self.settings.watches_outages and not is_embedded
         self._outwaits_outage = False  # This node is a spare of a job that may train without the cluster.
-        self._seated_round = 0  # the number of the newest round, which `round` gets a moment later
-        self._join_answer: Message | None = None
+        self._created_at = time.time()
         self._leave_sent = threading.Event()
-        self._finish_lock = threading.Lock()
-        self._rerun_round = 0  # The workers of this round have ended well, but a node had been told to stop.
-        self._changed = threading.Condition()
-        self._listener = threading.Thread(target=self._listen, name="rallypoint-news", daemon=True)
-        self._listener.start()
+        self._leave_lock = threading.Lock()
+        self._listener = start_thread("news", self._listen)
+
+    # ---- the state ----
+
+    @property
+    def state(self) -> State:
+        return self.core.state
+
+    @property
+    def round(self) -> Round:
+        """The newest one in which this node had a seat."""
+        return self.state.seat.round
+
+    @property
+    def end_cause(self) -> str | None:
+        """None until that round is over."""
+        return self.state.seat.end_cause
+
+    @property
+    def newcomers(self) -> int:
+        return self.state.seat.newcomers
+
+    @property
+    def has_seat(self) -> bool:
+        return self.state.seat.has_seat
+
+    @property
+    def is_closed(self) -> bool:
+        return self.state.seat.is_closed
+
+    @property
+    def has_left(self) -> bool:
+        return self.state.outcome.has_left
+
+    @property
+    def is_frozen(self) -> bool:
+        """By the fence."""
+        return self.state.fence.frozen_since is not None
+
+    def was_just_frozen(self) -> bool:
+        return self.state.fence.was_just_frozen(time.monotonic())
 
     # ---- news ----
 
     def _listen(self) -> None:
         while (news := self.agent.next_news()) is not None:
-            what, text = news["what"], news["text"]
-            if what == "lost" and self.round is self.round_of_dead_cluster and self.end_cause is not None:
-                what = "broken"  # The news comes from an empty member. The hold ends a save in time.
-            if what == "save" and not self.on_save(self._seated_round, news["count"]):
-                arguments = (self._seated_round, news["count"], "no worker has called job.should_save()")
-                threading.Thread(target=self.refuse_save, args=arguments, name="rallypoint-save", daemon=True).start()
-            if not self.has_left or self.outages.has_roll_calls:
-                # This comes first, so that torch never finds the round over and the workers running.
-                self.fence.take_news(what, text)
-            with self._changed:
-                if what == "joined":
-                    self._join_answer, self.end_cause, self.newcomers, self.is_closed = news, None, 0, False
-                    self._seated_round = int(news["round"]["round"]["number"])
-                elif what == "refused":
-                    self._join_answer = news
-                elif what == "newcomers":
-                    self.newcomers = 0 if news["deferred"] else news["count"]
-                elif what in ("broken", "lost", "closed"):
-                    self.end_cause = text or (
-                        "the run was closed" if what == "closed" else "the other nodes have begun a new round"
-                    )
-                    self.has_seat = self.has_seat and what != "lost"
-                    self.is_closed = what == "closed"
-                self._changed.notify_all()
+            self.core.post(news_of(news))
             self._notices.news(news)
 
     def keeps_seat_after_stop(self, frozen_since: float, may_complete_save: Callable[[], bool]) -> bool:
         """Asks the cluster whether workers may continue that the guard froze while this agent was stopped."""
-        self.fence.excuse_failures(frozen_since)
+        self.core.post(events.AgentWasStopped(frozen_since))
         round_, keeps_seat = self.round, False
         with contextlib.suppress(RallypointError, rendezvous_api().RendezvousConnectionError):
             # A round whose agents were all stopped counts as broken until the last one is back.
@@ -153,7 +160,7 @@ class Membership:
                 answer = self.look_at_round(round_)
                 keeps_seat = answer is None or not (answer["broken"] or answer["closed"])
         if keeps_seat := keeps_seat or may_complete_save():
-            self.fence.excuse_failures(frozen_since)  # The call may have taken long.
+            self.core.post(events.AgentWasStopped(frozen_since))  # The call may have taken long.
         outcome = "this node still has its seat" if keeps_seat else "their round is over, so they are killed"
         text = "run %s: this agent was stopped, and its workers were frozen for %.1f s; %s"
         log.warning(text, self.run, time.monotonic() - frozen_since, outcome)
@@ -162,9 +169,9 @@ class Membership:
     def look_at_round(self, round_: Round) -> Message | None:
         """Returns a WatchResponse, or None if this agent can do without the cluster. Waits for up to join_timeout."""
         request, began = {"run": self.run, "round": round_.number}, time.monotonic()
-        if not self.outages.is_enabled:
+        if not self.settings.watches_outages:
             return self.call_patiently("Rendezvous/Watch", request)
-        while not self.fence.has_lease() and not self.outages.may_end():
+        while not self.outages.has_lease() and not self.outages.may_end():
             silent = time.monotonic() - began
             try:  # The first tries are short, because a lease may come meanwhile.
                 return self.call("Rendezvous/Watch", request, min(0.5 + silent / 4, 10.0))
@@ -175,38 +182,24 @@ class Membership:
 
     def wait_for_round_end(self, seconds: float, round_: Round | None = None) -> bool:
         """Other threads than torch's name their round, because the next one may begin while they wait."""
-
-        def is_over() -> bool:
-            # A cluster that has lost its data gives a number out again.
-            is_older = round_ is not None and (round_ is not self.round or round_.number != self._seated_round)
-            return self.end_cause is not None or is_older
-
-        with self._changed:
-            return self._changed.wait_for(is_over, seconds)
-
-    def end_round(self, round_: Round, cause: str) -> None:
-        """Makes this agent stop its workers and ask for the next round, unless that round is over already."""
-        with self._changed:
-            if not self.wait_for_round_end(0, round_):
-                self.end_cause = cause
-                self._changed.notify_all()
-
-    def refuse_save(self, round_number: int, number: int, reason: str) -> None:
-        request = {"run": self.run, "node": self.name, "round": round_number, "save": number, "refusal": reason}
-        with contextlib.suppress(RallypointError):  # The cluster also calls a save off that gets no answer.
-            self.call("Rendezvous/Agree", request)
+        return self.core.wait_for(
+            lambda state: state.seat.is_over(round_) if round_ else state.seat.end_cause is not None, seconds
+        )
 
     def check_frozen_time(self) -> None:
         """Gives up when the cluster has been away for join_timeout."""
-        since = self.fence.frozen_since
-        if since is not None and self.end_cause is None:
-            self._check_silence(time.monotonic() - since, "the frozen workers are killed")
+        state = self.state
+        if state.fence.frozen_since is not None and state.seat.end_cause is None:
+            self._check_silence(time.monotonic() - state.fence.frozen_since, "the frozen workers are killed")
 
     # ---- calls ----
 
     def call(self, method: str, request: Message, timeout: float | None = None, key: Any = None) -> Message:
         answer: Message = self.native.call("/rallypoint.v1." + method, request, timeout, repeatable=True, key=key)
         return answer
+
+    def _execute_call(self, call: effects.Call) -> Message:
+        return self.call(call.method, dict(call.request), call.timeout, call.needs_key or None)
 
     def call_patiently(self, method: str, request: Message, key: str | None = None) -> Message:
         """Repeats the call while the cluster is away, for up to join_timeout."""
@@ -232,6 +225,8 @@ class Membership:
                 time.sleep(0.05)
 
     def _check_silence(self, seconds: float, detail: object) -> None:
+        if failure := self.state.shortage.failure:
+            raise rendezvous_api().RendezvousConnectionError(failure) from None
         if seconds >= self.join_seconds and not self._outwaits_outage:
             raise silence_error(self.native.endpoints, seconds, detail) from None
 
@@ -248,7 +243,7 @@ class Membership:
         try:
             return str(self.call_patiently("Rendezvous/Token", {"run": self.run})["token"])
         except RallypointError as error:
-            if error.code != _UNIMPLEMENTED:  # A member of release 0.1.0 has no users.
+            if error.code != UNIMPLEMENTED:  # A member of release 0.1.0 has no users.
                 raise
             return ""
 
@@ -263,7 +258,7 @@ class Membership:
             self._probe()
             self._reopen(reopen)
         except (Unauthenticated, PermissionDenied) as error:
-            self.was_refused = True
+            self.core.post(events.Refused())
             raise access_error(self.run, error) from None
         self._notices.announce_console(self.native.security.urls([self.native.endpoint(), *self.native.endpoints]))
 
@@ -275,14 +270,13 @@ class Membership:
         except (Unauthenticated, PermissionDenied):
             pass  # The probe names no run. The next call shows whether this run is allowed.
         except RallypointError as error:
-            self.was_refused = True
+            self.core.post(events.Refused())
             raise rendezvous_api().RendezvousConnectionError(f"--rdzv_endpoint: {error}") from None
 
     def _reopen(self, reopen: bool | None) -> None:
         end = self._job_end()
         if end and end.state == "CANCELLED" and reopen is None:
-            self.was_refused, self.job_end = True, end
-            raise end.error()
+            raise self._exit_at(end)
         if end and reopen is not False:
             log.info("%s; this launch runs it again", end)
             with contextlib.suppress(NotFound):  # No node had joined the job.
@@ -301,24 +295,17 @@ class Membership:
 
     def join(self) -> Round:
         """Waits for a seat in a new round."""
-        if self.job_end is not None and not self.was_refused:  # A new launch may have opened the run during a save.
-            self.was_refused = True
-            raise self.job_end.error()
+        outcome = self.state.outcome
+        if (
+            outcome.job_end is not None and not outcome.was_refused
+        ):  # A new launch may have opened the run during a save.
+            raise self._exit_at(outcome.job_end)
         answer = self._ask_for_seat()
         if not self.round.number and not self._notices.are_settings_confirmed:
             self._look_at_run()
         self._notices.seated(answer["differences"])
         previous = answer.get("previous") or previous_from_history(self, self.round.number)
-        self.has_seat, self._rerun_round = True, 0
-        self.round = Round(
-            number=int(answer["round"]["number"]),
-            attempt=int(answer["round"]["attempt"]),
-            nodes=answer["round"]["nodes"],
-            world_size=answer["round"]["world_size"],
-            rank=answer["seat"]["group_rank"],
-            previous_cause=previous.get("cause", ""),
-            follows_worker_failure=costs_restart(previous),
-        )
+        self.core.post(events.Seated(previous.get("cause", ""), costs_restart(previous)))
         return self.round
 
     def _ask_for_seat(self) -> Message:
@@ -327,23 +314,22 @@ class Membership:
         self._check.before_join(self.round.number)
         may_reopen = bool(self.round.number)
         while True:
-            with self._changed:
-                self._join_answer = None
+            self.core.post(events.JoinSent())
             self.agent.join()
-            self._outwaits_outage = self.outages.do_spares_wait and not self.round.number  # until more is known
+            self._outwaits_outage = self._do_spares_wait and not self.round.number  # until more is known
             try:
                 news = self._wait_for_join_answer()
             finally:
                 self._outwaits_outage = False
                 self._check.cancel()
-            if news["what"] == "refused":
-                if may_reopen and news["code"] == FailedPrecondition.code and news.get("reason") != "RUN_CLOSED":
+            if news.seat is None:
+                if may_reopen and news.code == FailedPrecondition.code and news.reason != "RUN_CLOSED":
                     may_reopen = False
                     self._reopen_earlier_launch()
                     continue
-                raise self._refusal(news["code"], news["text"], news.get("reason", ""))
+                raise self._refusal(news)
             if not self._check.failure:
-                return dict(news["round"])
+                return dict(news.seat)
             # The round began just before the cluster heard of the failure, or its report has expired in an outage.
             self._check.report_again()
             request = {"run": self.run, "node": self.name, "incarnation": self.incarnation}
@@ -357,18 +343,20 @@ class Membership:
             if job["state"].removeprefix("JOB_") in FINAL and int(job["changed_wall_us"]) < 1e6 * self._created_at:
                 self.agent.do("reopen")
 
-    def _wait_for_join_answer(self) -> Message:
+    def _wait_for_join_answer(self) -> events.News:
         self._notices.begin()
         # A second launch under a running job's id, or a node that has lost its seat, learns that soon. The agents of
         # a large job ask later, so that they do not slow its restart down.
         pause = min(1.0 + self.round.nodes / 1000, _DESCRIBE_SECONDS)
         describe_at = time.monotonic() + pause
         while True:
-            with self._changed:
-                seconds = _CHECK_POLL_SECONDS if self._check.is_enabled else describe_at - time.monotonic()
-                self._changed.wait_for(lambda: self._join_answer is not None, seconds)
-                if self._join_answer is not None:
-                    return self._join_answer
+            seconds = _CHECK_POLL_SECONDS if self._check.is_enabled else describe_at - time.monotonic()
+            self.core.wait_for(lambda state: state.seat.join_answer or state.shortage.failure, seconds)
+            state = self.state
+            if state.seat.join_answer is not None:
+                return state.seat.join_answer
+            if state.shortage.failure:
+                raise rendezvous_api().RendezvousTimeoutError(state.shortage.failure)
             self._check.while_waiting()
             if time.monotonic() >= describe_at:
                 self._look_at_run()
@@ -384,26 +372,26 @@ class Membership:
         own = next(rows, None)
         if own and not self.round.number:
             self._notices.compare_settings(answer["run"]["config"])
-        if self._join_answer is None:
+        if self.state.seat.is_waiting:
             is_spare = answer["run"]["state"] == "RUNNING" or (own is not None and own["state"] == "SPARE")
-            self._outwaits_outage = self.outages.do_spares_wait and is_spare
+            self._outwaits_outage = self._do_spares_wait and is_spare
             self._notices.waiting(answer, own)
             self._check.observe(answer["run"], own)
 
-    def _refusal(self, code: int, text: str, reason: str) -> Any:
+    def _refusal(self, news: events.News) -> Any:
         """Returns the exception for a refused join."""
-        if code != DeadlineExceeded.code:
-            self.was_refused = True
-        if reason != "RUN_CLOSED":
-            return refusal_error(code, text)
-        if (end := self._job_end()) is None:  # A new launch has opened it meanwhile.
-            return rendezvous_api().RendezvousClosedError(visible(text))
-        if end.state != "SUCCEEDED":
-            self.job_end = end
-            return end.error()
-        note = "" if self.round.number else f", and nothing ran here. A separate job needs another {self.job_separator}"
-        log.warning("run %s has succeeded; this node was not needed%s", self.run, note)
-        return SystemExit(0)
+        if news.reason == "RUN_CLOSED":
+            self.core.post(events.Refused())
+            if end := self._job_end():
+                return self._exit_at(end)
+            return rendezvous_api().RendezvousClosedError(visible(news.text))  # A new launch has opened it meanwhile.
+        if news.code != DeadlineExceeded.code:
+            self.core.post(events.Refused())
+        return refusal_error(news.code, news.text)
+
+    def _exit_at(self, end: JobEnd) -> Any:
+        """Returns the exception that ends this agent."""
+        return SystemExit(0) if effects.Exit(0) in self.core.post(events.Refused(end)) else end_error(end)
 
     def is_to_blame(self) -> bool:
         """Waits for the final cause of the round's end. This node's workers must have ended."""
@@ -412,7 +400,7 @@ class Membership:
 
     # ---- leaving ----
 
-    def is_alone(self) -> bool:
+    def _is_alone(self) -> bool:
         answer = self.call("Rendezvous/Describe", self._brief())
         names = names_in(answer, "WAITING", "SEATED", "SPARE", "DONE")
         return int(answer.get("nodes_present", len(names))) == len(names & {self.name})
@@ -421,31 +409,38 @@ class Membership:
         """Reports that the workers have ended well. Returns False if they must run again, because a node of the round
         was told to stop: scripts then save and exit with 0 on all nodes. A finished node still receives the news.
         """
-        with self._finish_lock:
-            if self.has_left or self._rerun_round == self.round.number:
-                return self.has_left
-            self.is_finishing, self.fence.work = True, Work.FINISHED
+        with self._leave_lock:
             try:
-                answer = self._send_leave("its workers have ended", seconds, finished=True, unless_notice=unless_notice)
-                node = answer.get("run", {}).get("leaving_node")
-                if unless_notice and (node or (not answer and self.outages.has_heard_notice)):
-                    self._rerun_round, self.fence.work = self.round.number, Work.ENDED
-                    text = "run %s: the workers have ended after %s was told to stop, so they will start again"
-                    log.warning(text, self.run, f"node {visible(node)}" if node else "another node")
-                    return False
-                self.has_left = True
-                self._leave_sent.set()
-                return True
+                self.core.post(events.Finishing())
+                if self.state.outcome.is_finishing:
+                    answer = self._send_leave(
+                        "its workers have ended", seconds, finished=True, unless_notice=unless_notice
+                    )
+                    node = answer.get("run", {}).get("leaving_node", "")
+                    self.core.post(events.FinishAnswered(unless_notice, bool(answer), node))
+                    if self.has_left:
+                        self._leave_sent.set()
+                return self.has_left
             finally:
-                self.is_finishing = False
+                self.core.post(events.FinishAbandoned())
+
+    def execute(self, decision: effects.Decision) -> None:
+        """Tells the cluster how this node's part has ended."""
+        if isinstance(decision, effects.Finish):
+            self.finish(30.0, unless_notice=False)
+        elif isinstance(decision, effects.CloseRun):
+            self.close_run(decision.cause)
+        elif isinstance(decision, effects.Leave):
+            if decision.cause_if_alone and self._is_alone():
+                self.close_run(decision.cause_if_alone)
+            else:
+                self.leave(decision.reason, decision.seconds)
 
     def leave(self, reason: str, seconds: float) -> None:
         """Leaves the run, once."""
-        if self._finish_lock.acquire(timeout=seconds):  # The process must not end before another thread's call.
-            self._finish_lock.release()
-        with self._changed:
-            had_left, self.has_left = self.has_left, True
-        if had_left:
+        if self._leave_lock.acquire(timeout=seconds):  # The process must not end before another thread's call.
+            self._leave_lock.release()
+        if not self.core.post(events.Leaving()):
             self._leave_sent.wait(seconds)
             self.outages.close()  # A finished agent still attends roll calls.
             return
@@ -457,9 +452,9 @@ class Membership:
 
     def _send_leave(self, reason: str, seconds: float, **fields: bool) -> Message:
         request = {"run": self.run, "node": self.name, "incarnation": self.incarnation, "reason": reason, **fields}
-        request["stopped_first"] = self.stopped_first
+        request["stopped_first"] = self.state.workers.stopped_first
         try:
-            if fields.get("finished") and self.outages.is_enabled:
+            if fields.get("finished") and self.settings.watches_outages:
                 return self._send_finish(request, seconds)
             return self.call("Rendezvous/Leave", request, seconds, key=True)
         except (NotFound, FailedPrecondition):  # The run no longer has this node.
@@ -470,14 +465,15 @@ class Membership:
 
     def _send_finish(self, request: Message, seconds: float) -> Message:
         """Tries until the job may end without the cluster. The time does not count while the other nodes train."""
-        seconds = self.outages.seconds_to_report_finish(seconds, self.join_seconds)
+        if not self.settings.is_fenced:  # A short join_timeout lets a finished agent give up earlier.
+            seconds = min(seconds, max(self.join_seconds, END_SECONDS))
         key, deadline = secrets.token_hex(16), time.monotonic() + seconds
-        is_wait_explained = self.fence.is_enabled
+        is_wait_explained = self.settings.is_fenced
         while time.monotonic() < deadline and not self.has_left:
-            if request["unless_notice"] and self.outages.has_heard_notice:
+            if request["unless_notice"] and self.state.has_heard_notice:
                 return {}
             try:
-                if not self.fence.is_suspended:  # A leave would keep an interrupted round from going on.
+                if not self.state.fence.is_suspended:  # A leave would keep an interrupted round from going on.
                     return self.call("Rendezvous/Leave", request, _FINISH_TRY_SECONDS, key)
             except RallypointError as error:
                 if not is_outage(error):
@@ -488,14 +484,14 @@ class Membership:
                 is_wait_explained = True
                 log.warning(_FINISH_WAITS, self.run, seconds)
             time.sleep(_RETURN_POLL_SECONDS)
-            if self.fence.has_lease():
+            if self.outages.has_lease():
                 deadline = time.monotonic() + seconds
-        if self.outages.may_end() or not self.fence.is_enabled:
-            self.end_round(self.round, "the workers have finished during an outage")
+        if self.outages.may_end() or not self.settings.is_fenced:
+            self.core.post(events.EndRound(self.round, "the workers have finished during an outage"))
         raise Unavailable("its workers have finished during an outage, so the cluster will count it as lost")
 
     def leave_after_signal(self) -> None:
-        self.leave("its agent was stopped or has exited" + self.signal_outcome, 3.0)
+        self.execute(self.state.outcome.leave_after_signal)
 
     def close_run(self, reason: str) -> None:
         self.outages.end_round()
@@ -511,3 +507,4 @@ class Membership:
         with contextlib.suppress(RallypointError):
             self.agent.do("stop", timeout=5.0)
         self._listener.join(1.0)
+        self.core.close()

@@ -49,8 +49,14 @@ class CheckedNode(Protocol):
     name: str
     incarnation: int
     join_seconds: float
-    has_seat: bool  # The node may lose its seat while the command runs.
-    end_cause: str | None  # None until the node's last round is over
+
+    @property
+    def has_seat(self) -> bool:
+        """The node may lose its seat while the command runs."""
+
+    @property
+    def end_cause(self) -> str | None:
+        """None until the node's last round is over."""
 
     def call(self, method: str, request: dict[str, Any], timeout: float) -> object: ...
 

@@ -6,8 +6,11 @@ import contextlib
 import time
 
 from ..errors import RallypointError
+from .core.events import JobEnded
+from .core.hosts import Members
+from .core.messages import Verdict
+from .core.values import JobEnd
 from .ending_rule import Cause, NextRound
-from .join_errors import JobEnd
 from .known_texts import NO_RESTART_LEFT
 from .membership import Membership, Message
 from .round_ends import costs_restart
@@ -25,13 +28,20 @@ class Outlook:
         self.cause: Cause | None = None  # None until the cluster knows of the end
         self.next_round = NextRound.FOLLOWS
         self._membership, self._round, self._allows_restarts = membership, membership.round, allows_restarts
+        self._verdict = Verdict()
         self._next_at = 0.0
+
+    def blames_for_hang(self, rank: int) -> bool:
+        """Takes a rank of this node. A verdict that names only the node is about several of its ranks."""
+        verdict = self._verdict
+        is_hang = verdict.get("kind") not in (None, "UNKNOWN", "FAILED")
+        return is_hang and verdict["node"] == self._membership.name and verdict.get("rank", rank) == rank
 
     def refresh(self) -> None:
         """Keeps the last answers if it is too early to ask again, or if the cluster is away."""
         if self._membership.end_cause is None or time.monotonic() < self._next_at or self.cause == Cause.TOLD_TO_STOP:
             return
-        if self._membership.is_cluster_dead:
+        if self._membership.state.hosts.members == Members.DEAD:
             self.cause, self.next_round = Cause.FAILURE, NextRound.LACKS_NODES
             return
         with contextlib.suppress(RallypointError):
@@ -48,11 +58,12 @@ class Outlook:
         run, ended = answer["run"], answer.get("ended") or {}
         if is_known := int(ended.get("round", 0)) == self._round.number:
             self.cause = Cause.HANG if ended["hung"] else _CAUSES.get(ended["kind"], Cause.PLANNED)
+            self._verdict = ended.get("verdict") or Verdict()
         if run["state"] == "CLOSED":
             self.next_round = NextRound.NONE
             job = membership.call("Jobs/Show", {"job": membership.run}, _CALL_SECONDS)["job"]
             if (state := job["state"].removeprefix("JOB_")) in ("FAILED", "CANCELLED"):
-                membership.job_end = JobEnd(membership.run, state, job["cause"])
+                membership.core.post(JobEnded(JobEnd(membership.run, state, job["cause"])))
             if state == "CANCELLED":
                 self.cause = Cause.TOLD_TO_STOP
         elif is_known and (run["over_budget"] or (costs_restart(ended) and self._ends_job(ended))):

@@ -150,8 +150,8 @@ class RoundSetup:
         token = membership.worker_token()
         if membership.end_cause is not None:
             return None
-        if membership.outages.is_enabled:
-            os.environ[outage_flag.VARIABLE] = membership.outages.begin_round(round_.rank, round_.nodes, place)
+        if membership.settings.watches_outages:
+            os.environ[outage_flag.VARIABLE] = membership.outages.begin_round(place)
         self._variables.export(token)
         os.environ.update(
             RALLYPOINT_RUN=membership.run,

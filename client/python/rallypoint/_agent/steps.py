@@ -110,7 +110,9 @@ class Steps(WorkerHooks):
                 self._counts = _SharedCounts(folder, group.workers[0].global_rank, slots)
         except OSError as error:
             if not self._has_warned:
-                log.warning("run %s: steps are not counted, because that needs /dev/shm: %s", self._membership.run, error)
+                log.warning(
+                    "run %s: steps are not counted, because that needs /dev/shm: %s", self._membership.run, error
+                )
             self._has_warned = True
         yield
 
@@ -166,7 +168,7 @@ class _Reporter:
             if not is_wanted or count in (self._sent_count, self._tried_count):
                 return
             self._tried_count = count
-        if self._membership.fence.frozen_since is None and not self._membership.outages.seconds:
+        if not self._membership.is_frozen and not self._membership.outages.seconds:
             self._report(_LAST_CALL_SECONDS)
 
     def _run(self) -> None:
@@ -213,7 +215,7 @@ class _Reporter:
             "node": self._membership.name,
             "counts": self._counts,
             "marks": [{"count": count, "age_us": max(0, round((now - at) * 1e6))} for count, at in self._marks.kept],
-            "is_busy": is_busy and not self._membership.fence.was_just_frozen(),
+            "is_busy": is_busy and not self._membership.was_just_frozen(),
             **({"steps_before": self._steps_before} if self._steps_before >= 0 else {}),
         }
 

@@ -1,7 +1,7 @@
 """Supervision of the workers of torch's agent.
 
 Torch tells a rendezvous handler nothing about workers. So the Supervisor wraps these steps of one agent through
-torch_adapter.py, and turns them into the events of life.py:
+torch_adapter.py, and turns them into events for core/:
 
     the rendezvous    is repeated if the round ends while the agents exchange their ranks
     the start         puts the new workers under the fence and the guard, and watches for the first failure
@@ -25,18 +25,21 @@ from typing import Any
 
 from .._torch_versions import rendezvous_api
 from ..errors import RallypointError
+from .compat import read_compat
+from .core import effects, events
+from .core.workers import BEFORE_ENDING, BEFORE_STOP, Phase
+from .driver import start_thread
 from .ending import Ending, Limits
 from .failures import Failures
 from .hangs import Diagnosis
 from .hooks import WorkerHooks
-from .life import Event, Life, Phase
 from .log_folders import LogFolders
 from .membership import Membership, Round, log
 from .processes import WorkerProcesses, descendants
 from .restarts import restart_hooks
-from .roll_call import Work
 from .round_setup import RoundSetup
-from .saves import SAVE_SECONDS, Saves, ignoring_repeats
+from .save_links import SaveLinks
+from .saves import Saves, ignoring_repeats
 from .steps import Steps
 from .torch_adapter import Feature, Method, TorchAgent, failed_result, healthy_result, signal_of
 from .worker import Worker
@@ -48,18 +51,21 @@ _EXIT_POLL_SECONDS = 0.25
 
 class Supervisor:
     def __init__(
-        self, agent: TorchAgent, life: Life, membership: Membership, setup: RoundSetup, options: dict[str, Any]
+        self,
+        agent: TorchAgent,
+        membership: Membership,
+        setup: RoundSetup,
+        options: dict[str, Any],
+        on_left_after_signal: Callable[[int], None],
     ) -> None:
         """`options` are the checked keys of --rdzv_conf."""
-        self.final_failure: str | None = None  # set when the workers have failed and no restart is left
-        self.next_round: Round | None = None  # was joined after a failure, before torch asked for it
-        self.can_freeze = False  # All workers are processes of this machine.
-        self.on_left_after_signal: Callable[[int], None] = lambda _: None
-        self.max_restarts: int = agent.group.spec.max_restarts
-        self._agent, self._life, self._membership, self._setup = agent, life, membership, setup
-        save_seconds = options.get("save_timeout", SAVE_SECONDS)
-        self._limits = Limits(save_seconds, agent.shutdown_seconds, agent.has_shutdown_timeout(), self.max_restarts > 0)
-        self._saves = Saves(membership, save_seconds, options.get("restart_after_signal", True))
+        self._agent, self._membership, self._setup, self._core = agent, membership, setup, membership.core
+        self._on_left_after_signal = on_left_after_signal
+        self._next_round: Round | None = None  # was joined after a failure, before torch asked for it
+        self._max_restarts: int = agent.group.spec.max_restarts
+        times = membership.settings.save_seconds, agent.shutdown_seconds, agent.has_shutdown_timeout()
+        self._limits = Limits(*times, self._max_restarts > 0, read_compat())
+        self._saves = Saves(membership)
         diagnosis = Diagnosis(membership, options.get("suspect_after")) if options.get("diagnosis", True) else None
         self._diagnosis, self._steps = diagnosis, Steps(membership, diagnosis) if diagnosis else None
         self._callers_error = sys.exc_info()[1]  # A program may launch the agent in an `except` block.
@@ -67,11 +73,8 @@ class Supervisor:
         self._exit_codes: list[tuple[Worker, int]] = []  # of the workers that had failed before torch's last poll
         self._ending: Ending | None = None
         self._sees_close = False  # Torch lets the Ending act first wherever it would end these workers.
-        self._lock = threading.Lock()  # protects the next four fields
         self._processes = WorkerProcesses()
         self._failures = Failures(membership, [])
-        self._failed_after_freeze = False
-        self._unfinished = 0  # workers that have not exited with 0
         agent.wrap(Feature.RANK_EXCHANGE, self._rendezvous)
         agent.wrap(Feature.SUPERVISION, self._start_workers)
         agent.wrap(Feature.EXCUSES, self._monitor_workers)
@@ -80,21 +83,30 @@ class Supervisor:
         agent.wrap(Feature.EXIT, self._exit_barrier)
         self._hooks: list[WorkerHooks] = [*filter(None, (LogFolders(membership), diagnosis, self._steps, self._saves))]
         self._hooks += restart_hooks(agent, membership, options)
-        membership.fence.on_change = self._apply_fence
-        membership.outages.grace_seconds = agent.shutdown_seconds
+        self._core.execute_with(effects.Freeze, self._freeze)
+        self._core.execute_with(effects.Thaw, lambda _: self._processes.resume())
+        self._core.execute_with(effects.KillFrozen, lambda _: self._processes.kill_frozen())
+        self._core.observe_workers_with(self._have_workers)
+
+    @property
+    def has_next_round(self) -> bool:
+        return self._next_round is not None
+
+    def take_next_round(self) -> Round | None:
+        round_, self._next_round = self._next_round, None
+        return round_
 
     def close(self) -> None:
         self._release_workers()
         for hook in self._hooks:
             hook.close()
 
-    def _apply_fence(self) -> None:
-        with self._lock:
-            if self._membership.fence.frozen_since is None:
-                self._processes.resume()
-            else:
-                self._processes.adopt(self._saves.script_pids())
-                self._processes.freeze()
+    def _freeze(self, _: effects.Freeze) -> None:
+        self._processes.adopt(self._saves.script_pids())
+        self._processes.freeze()
+
+    def _have_workers(self) -> bool:
+        return self._ending is not None and self._ending.have_workers()
 
     # ---- start ----
 
@@ -133,25 +145,22 @@ class Supervisor:
             ids = original(group)
         own = self._agent.worker_pids() or descendants(os.getpid())[1:]
         pids = {local_rank: pid for local_rank, pid in ids.items() if pid in own}
-        processes, self.can_freeze = WorkerProcesses(pids.values()), len(pids) == len(ids)
+        processes = WorkerProcesses(pids.values())
         workers = [self._worker(group, local_rank, pid) for local_rank, pid in pids.items()]
-        is_last_restart = self.max_restarts > 0 and self._agent.restarts_left == 0
+        is_last_restart = self._max_restarts > 0 and self._agent.restarts_left == 0
         failures = Failures(self._membership, workers, is_last_restart)
-        with self._lock:
-            self._processes, self._failures = processes, failures
-            self._failed_after_freeze, self._unfinished = False, len(ids)
-            self._life.take(Event.START)
-        self._workers, self._exit_codes = workers, []
-        self._ending = Ending(self._membership, workers, self._saves, self._limits)
+        self._processes, self._failures, self._workers, self._exit_codes = processes, failures, workers, []
+        self._ending = Ending(self._membership, workers, processes, self._saves, self._limits)
+        self._core.post(events.WorkersStarted(len(ids), self._agent.shutdown_seconds, len(pids) == len(ids)))
         self._sees_close = self._agent.call_before_close(self._end_workers)
-        self._apply_fence()
         for watcher in (self._diagnosis, self._steps):
             if watcher is not None:
                 watcher.watch(workers)
         for worker in workers:
-            arguments = (processes, failures, worker)
-            threading.Thread(target=self._watch_worker, args=arguments, name="rallypoint-worker", daemon=True).start()
-        if pids and self._membership.fence.is_enabled:
+            start_thread(
+                "worker", self._watch_worker, self._core.state.workers.starts, self._saves.links, failures, worker
+            )
+        if pids and self._membership.settings.is_fenced:
             try:
                 processes.start_guard(self._ending.may_continue_after_stop)
             except OSError as error:
@@ -167,40 +176,24 @@ class Supervisor:
 
     # ---- failures ----
 
-    def _watch_worker(self, processes: WorkerProcesses, failures: Failures, worker: Worker) -> None:
+    def _watch_worker(self, start: int, links: SaveLinks | None, failures: Failures, worker: Worker) -> None:
         """Reports a failure at once. By the time torch polls, the workers of all nodes may have failed."""
-        round_number = self._membership.round.number
         try:
             end = os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WNOWAIT)  # Torch collects the process.
         except OSError:  # Torch was faster.
             return
         assert end is not None
         exit_code = end.si_status if end.si_code == os.CLD_EXITED else -end.si_status
-        self._saves.note_exit(round_number, worker.rank, exit_code)
+        if links is not None:
+            links.note_exit(worker.rank, exit_code)
         if exit_code == 0:
-            self._note_success(processes)
-        if exit_code in (0, -signal.SIGTERM, -signal.SIGINT):  # The agent may be about to get the same signal.
+            time.sleep(_SIGNAL_DELAY_SECONDS)  # A worker that exits with 0 on SIGTERM has not finished its work.
+            if self._core.post(events.WorkerSucceeded(start, may_finish=not self._needs_torch_barrier())):
+                self._finish()
+        elif exit_code in (-signal.SIGTERM, -signal.SIGINT):  # The agent may be about to get the same signal.
             return
-        with self._lock:
-            was_frozen = self._membership.fence.was_just_frozen()
-            if processes is not self._processes or (self._life.phase != Phase.RUNNING and was_frozen):
-                return
-            if self._life.take(Event.FAIL):
-                self._failed_after_freeze = was_frozen
-        if failures.note_exit(worker, exit_code):
+        elif self._core.post(events.WorkerFailed(start)) and failures.note_exit(worker, exit_code):
             failures.report(patiently=False)
-
-    def _note_success(self, processes: WorkerProcesses) -> None:
-        """Reports this node's success without waiting for torch, which polls only every 5 s in old versions."""
-        time.sleep(_SIGNAL_DELAY_SECONDS)  # A worker that exits with 0 on SIGTERM has not finished its work.
-        with self._lock:
-            if processes is not self._processes or self._life.phase != Phase.RUNNING or self._membership.stopped_first:
-                return
-            self._unfinished -= 1
-            if self._unfinished or self._needs_torch_barrier():
-                return
-        if self._membership.end_cause is None and not self._membership.newcomers:
-            self._finish()
 
     def _needs_torch_barrier(self) -> bool:
         """That barrier uses the store, which ends when the last node has finished."""
@@ -215,7 +208,7 @@ class Supervisor:
         self._report_last_steps()
         if self._saves.must_rerun():
             return False
-        return self._needs_torch_barrier() or self._membership.finish(_FINISH_SECONDS, self._saves.reruns)
+        return self._needs_torch_barrier() or self._membership.finish(_FINISH_SECONDS, self._membership.settings.reruns)
 
     def _poll(self, original: Method, group: Any) -> Any:
         """Polls like torch, but a worker that has raised may end by itself before the others are stopped."""
@@ -243,19 +236,19 @@ class Supervisor:
 
     def _monitor_workers(self, original: Method, group: Any) -> Any:
         membership = self._membership
-        if self._life.phase == Phase.EXITED:
+        if membership.state.workers.phase == Phase.EXITED:
             return healthy_result()  # Torch restarts them when the round has ended.
         ended = [worker.rank for worker in self._workers if not worker.is_alive()]
         result = self._poll(original, group)
         if result.state.name == "SUCCEEDED":
             ended = [worker.global_rank for worker in group.workers]
-            if self._saves.reruns and not membership.has_left:
+            if membership.settings.reruns and not membership.has_left:
                 time.sleep(_SIGNAL_DELAY_SECONDS)
-        if result.state.name in ("HEALTHY", "SUCCEEDED"):
+        if result.state.name in ("HEALTHY", "SUCCEEDED") and (links := self._saves.links):
             for rank in ended:  # Torch may have collected them before _watch_worker saw their exit codes.
-                self._saves.note_exit(membership.round.number, rank, 0)
+                links.note_exit(rank, 0)
         if result.state.name == "SUCCEEDED" and not self._finish():
-            self._life.take(Event.RERUN)
+            self._core.post(events.WorkersMustRerun())
             return healthy_result()
         has_restarts = bool(self._agent.restarts_left)
         if result.state.name == "UNHEALTHY" and not has_restarts:
@@ -263,24 +256,30 @@ class Supervisor:
         if result.state.name != "FAILED":
             return result
         if not any(worker.is_alive() for worker in self._workers):
-            membership.fence.work = Work.ENDED
-        is_excused = self._failed_after_freeze or membership.fence.was_just_frozen()
+            self._core.post(events.WorkIsOver())
+        is_excused = membership.state.workers.failed_after_freeze or membership.was_just_frozen()
         self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
         self._failures.report(patiently=True)
         self._report_last_steps()
         if not is_excused and membership.is_to_blame():
             if not has_restarts:
-                self.final_failure = self._failures.final_text()
+                self._core.post(events.RestartsUsedUp(self._final_cause()))
             return result
         try:
-            self.next_round = membership.join()
+            self._next_round = membership.join()
         except rendezvous_api().RendezvousClosedError as error:
             log.error("%s", error)
             return result
         # As with torch's own backends, a worker's failure counts on each node whose workers fail with it.
-        if self.next_round.follows_worker_failure and has_restarts and not is_excused:
+        if self._next_round.follows_worker_failure and has_restarts and not is_excused:
             return result
         return healthy_result()  # Torch calls num_nodes_waiting() next.
+
+    def _final_cause(self) -> str:
+        name, failure = self._membership.name, self._failures.final_text()
+        if self._max_restarts:
+            return f"node {name} has used up --max_restarts={self._max_restarts}: {failure}"
+        return f"node {name} may not restart its workers (--max_restarts=0): {failure}"
 
     # ---- end ----
 
@@ -289,17 +288,15 @@ class Supervisor:
         self._failures.close()
         if self._ending is None or not any(worker.is_alive() for worker in self._workers):
             return
-        is_first = self._life.take(Event.END)
-        self._ending.has_failed_here = bool(self._exit_codes) or self._failures.first is not None
-        if is_first:
-            reporter = threading.Timer(2 * _SIGNAL_DELAY_SECONDS, self._report_exits, (self._ending, self._failures))
-            reporter.daemon = True
-            reporter.start()
+        if self._core.state.workers.phase in BEFORE_ENDING:
+            start_thread("exits", self._report_exits, self._ending, self._failures)
+        self._core.post(events.WorkersEnding(bool(self._exit_codes) or self._failures.first is not None))
         self._ending.spare()
 
     def _report_exits(self, ending: Ending, failures: Failures) -> None:
         """Torch has seen a failure, but its poll returns only when the other workers have ended."""
-        has_signal = ending.is_told_to_stop or self._membership.stopped_first
+        time.sleep(2 * _SIGNAL_DELAY_SECONDS)
+        has_signal = self._core.state.workers.is_told_to_stop or self._core.state.workers.stopped_first
         if ending is self._ending and not has_signal and any(worker.is_alive() for worker in self._workers):
             failures.note_result({worker.rank: (code, worker.error_file) for worker, code in self._exit_codes})
             failures.report(patiently=False)
@@ -312,7 +309,7 @@ class Supervisor:
         """Torch is about to signal the workers. It does so as soon as one has failed, and when all have finished."""
         assert self._ending is not None
         if signal_of(sys.exc_info()[1]):
-            self._ending.is_told_to_stop = True
+            self._core.post(events.ToldToStop())
         else:
             self._failures.settle()
         self._spare_workers()
@@ -322,7 +319,7 @@ class Supervisor:
             self._ending.kill_before_signal(number)
 
     def _stop_workers(self, original: Method, *arguments: Any, **named: Any) -> None:
-        self._life.take(Event.END)
+        self._core.post(events.WorkersEnding())
         self._spare_workers()  # Torch ends its health check before it signals the workers.
         if not self._sees_close:
             self._kill_before_signal()
@@ -330,26 +327,24 @@ class Supervisor:
         self._note_stop()
 
     def _note_stop(self) -> None:
-        if self._life.take(Event.STOP):
+        if self._core.state.workers.phase in BEFORE_STOP:
+            self._core.post(events.WorkersStopped())
             self._release_workers()
             for hook in self._hooks:
                 hook.stopped()
 
     def _release_workers(self) -> None:
-        self._processes.kill_frozen()  # Their children may be left.
+        self._core.post(events.WorkersGone())
         self._processes.stop_guard()
-        if self._ending is not None:
-            self._ending.close()
 
     def _shutdown(self, original: Method, *arguments: Any, **named: Any) -> None:
         error = sys.exc_info()[1]
         number = signal_of(error)
         if error is not None and error is not self._callers_error:
-            self._membership.stopped_first |= self._membership.end_cause is None
-            if self._ending is not None:
-                if number:
-                    self._saves.give_notice(number, self._ending.spare_planned_save)
-                self._ending.is_told_to_stop = True
+            self._core.post(events.Interrupted(is_signal=bool(number)))
+            if number and self._ending is not None:
+                self._saves.give_notice(number, self._ending.spare_planned_save)
+            self._core.post(events.ToldToStop())
         # The node keeps its seat meanwhile, because its workers may need the store for a last checkpoint.
         self._stop_workers(original, *arguments, **named)
         if number:
@@ -357,9 +352,9 @@ class Supervisor:
 
     def _leave_after_signal(self, number: int) -> None:
         with ignoring_repeats(number):
-            if self._life.phase != Phase.NEW:
+            if self._core.state.workers.phase != Phase.NEW:
                 self._membership.leave_after_signal()
-            self.on_left_after_signal(number)
+            self._on_left_after_signal(number)
 
     def _exit_barrier(self, original: Method) -> None:
         if self._agent.group.state.name != "SUCCEEDED":
@@ -370,7 +365,7 @@ class Supervisor:
             original()  # They wait there.
         self._agent.enter_exit_barrier()
         membership.finish(max(seconds, 30.0), unless_notice=False)
-        membership.outages.would_be_missed = self._setup.serves_others and membership.round.nodes > 1
+        self._core.post(events.WaitsAtExit(self._setup.serves_others and membership.round.nodes > 1))
         if self._wait_for_others(deadline) or not (self._setup.serves_others or membership.outages.has_roll_calls):
             return
         duty = "serves MASTER_PORT" if self._setup.serves_others else "stays for roll calls (on_lost=peers)"

@@ -169,6 +169,11 @@ def dialect() -> str:
     return "PyTorch from 2.4 on" if _find(_AGENT_CLASS + "._share_and_gather") is _MISSING else "PyTorch before 2.4"
 
 
+def sorts_hosts_by_number() -> bool:
+    """Returns whether c10d of this PyTorch puts gpu9 before gpu10."""
+    return _find(f"{_ELASTIC}.rendezvous.dynamic_rendezvous:_natural_sort_key") is not _MISSING
+
+
 def repair_redirects() -> None:
     """PyTorch 1.13 on Python 3.11 or later fails to parse --redirects 0 and --tee 0, which are the defaults."""
     parse = _find(_PROCESSES + "Std.from_str", None)

@@ -11,6 +11,7 @@ from typing import Any
 
 from ...client import Client
 from ...errors import RallypointError
+from ..core.effects import ProbeHosts
 from ..membership import Membership, log
 from ..saves import ignoring_repeats
 from ..torch_adapter import launched_command, signal_errors, signal_of
@@ -46,7 +47,6 @@ class EmbeddedCluster:
         """Takes torch's RendezvousParameters. Starts a member if this agent is a host, and waits until they serve."""
         self.given_id = str(params.run_id)
         self._membership: Membership | None = None
-        self._min_nodes = int(params.min_nodes)
         self._is_closing = False
         with contextlib.ExitStack() as resources:
             words = launched_command()
@@ -65,9 +65,7 @@ class EmbeddedCluster:
     def attach(self, membership: Membership) -> None:
         self._membership = membership
         self._launch.note_incarnation(membership.incarnation)
-        membership.job_separator = "port in --rdzv_endpoint"
-        membership.outages.do_spares_wait = False  # These members do not return after the job's end.
-        self._resources.callback(LostHosts(membership, self.settings.hosts, self._keeper, self._min_nodes).close)
+        membership.core.execute_with(ProbeHosts, LostHosts(membership, self.settings.hosts, self._keeper).probe)
 
     def check_round(self) -> None:
         """Raises torch's RendezvousError if this agent must leave its new seat to another launch."""

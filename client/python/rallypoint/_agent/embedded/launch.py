@@ -13,7 +13,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
-import os
 import secrets
 import socket
 import threading
@@ -23,6 +22,7 @@ from ... import node_name
 from ..._torch_versions import rendezvous_api
 from ...client import Client, Lease
 from ...errors import NotFound, RallypointError
+from ..compat import Compat, read_compat
 from ..membership import Message, log
 from .commands import command_hash
 from .launch_rule import SPREAD_SECONDS, Agent, Job, Scene, Step, SurvivorStep, next_step, survivor_step
@@ -37,11 +37,6 @@ _OTHER_COMMAND = "another script or other arguments"
 
 class OtherLaunch(Exception):
     """The job belongs to another launch, which goes on."""
-
-
-def _is_enabled() -> bool:
-    release = os.environ.get("RALLYPOINT_COMPAT", "").strip().lower().removeprefix("v")
-    return release not in ("0.2", "0.2.0", "0.3", "0.3.0", "0.4", "0.4.0")
 
 
 def job_of(description: Message, now: float) -> Job:
@@ -67,7 +62,7 @@ class Launch:
 
     def __init__(self, client: Client, settings: Settings, command: bytes | None) -> None:
         """With None, the command is unknown, and this agent is never separated."""
-        self.client, self._settings, self._text = client, settings, command if _is_enabled() else None
+        self.client, self._settings, self._text = client, settings, command if read_compat() == Compat.NONE else None
         self._prefix, self._name = f"rallypoint/embedded/launches/{settings.run}\0", secrets.token_hex(8)
         self._mark = node_name.claim(f"launch/{self._name}")  # Unlike a lease, it ends with the process.
         self._host_key = f"launches/{settings.run}/{sorted(map(str, settings.hosts))}"

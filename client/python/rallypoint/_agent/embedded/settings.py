@@ -11,8 +11,8 @@ from ... import conf
 from ..._times import parse_seconds
 from ...errors import InvalidArgument
 from ...security import LOGIN_SETTINGS, TLS_SETTINGS, environment_settings, variable_of
+from ..core.values import SAVE_SECONDS
 from ..membership import log
-from ..saves import SAVE_SECONDS
 from .hosts import Host, parse_hosts, reserve_port
 
 

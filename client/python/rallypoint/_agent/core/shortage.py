@@ -1,0 +1,83 @@
+"""Gives up a job that has too few nodes, if nobody starts its agents again. That frees the machines that are left.
+
+Only an agent that has left, or whose connection has closed, is known to be gone. A silent one may return.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+
+from ..._visible import visible
+from ..known_texts import is_agent_gone
+from .effects import Call, HostsSeen, ProbeHosts, Task
+from .events import Done, Event, Tick
+from .messages import DescribeRequest, RunResponse
+from .seat import Seat
+from .turn import Turn
+
+_WAIT_SECONDS = 30.0  # A spare may be on its way.
+_PAUSE_SECONDS = 1.0
+_PAUSE_SECONDS_PER_NODE = 0.02  # An answer has a row for each node, so the nodes of a large job ask less often.
+_CALL_SECONDS = 3.0
+_NAMES_MAX = 3
+_FINAL = "Slurm does not start a lost task again; set join_timeout in --rdzv_conf to wait longer"
+
+
+@dataclasses.dataclass
+class Shortage:
+    failure: str = ""  # set while the agent must not wait any longer
+    since: float | None = None
+    ask_at: float | None = None  # None while this node has a round
+    task: Task | None = None
+
+    def take(self, event: Event, turn: Turn, seat: Seat, has_left: bool) -> None:
+        if not turn.settings.are_tasks_final:
+            return
+        if has_left or seat.is_closed or not (seat.is_waiting or seat.end_cause is not None):
+            self.failure, self.since, self.ask_at, self.task = "", None, None, None
+        elif self.ask_at is None:
+            self._note("", turn)
+        elif isinstance(event, Tick) and self.task is None and turn.now >= self.ask_at:
+            self._describe(turn, is_brief=True)
+        elif isinstance(event, Done) and event.task is self.task:
+            self._take_answer(event, turn)
+
+    def _describe(self, turn: Turn, is_brief: bool) -> None:
+        request = DescribeRequest(run=turn.settings.run, node=turn.settings.name, brief=is_brief)
+        self.task = turn.do(Call("Rendezvous/Describe", request, _CALL_SECONDS))
+
+    def _take_answer(self, done: Done, turn: Turn) -> None:
+        if not isinstance(done.task, Call):
+            are_gone = (done.result or HostsSeen()).do_most_refuse
+            self._note(f"the agents on {turn.settings.embedded_hosts} have ended" if are_gone else "", turn)
+        elif done.error is not None:
+            self.task = turn.do(ProbeHosts())
+        elif done.task.request["brief"] and _lacks_nodes(done.result):
+            self._describe(turn, is_brief=False)
+        else:
+            self._note("" if done.task.request["brief"] else _lost_nodes(done.result), turn)
+
+    def _note(self, loss: str, turn: Turn) -> None:
+        now, self.task = turn.now, None
+        self.ask_at = now + _PAUSE_SECONDS + _PAUSE_SECONDS_PER_NODE * turn.settings.min_nodes
+        if not loss:
+            self.failure, self.since = "", None
+        elif self.since is None:
+            self.since = now
+            turn.log(f"{loss}; the job fails unless it can go on within {_WAIT_SECONDS:g} s")
+        elif now >= self.since + _WAIT_SECONDS:
+            self.failure = f"{loss}, and the job could not go on for {_WAIT_SECONDS:g} s. {_FINAL}"
+
+
+def _lacks_nodes(answer: RunResponse) -> bool:
+    return answer["run"]["state"] == "FORMING" and answer["nodes_present"] < answer["run"]["config"]["min_nodes"]
+
+
+def _lost_nodes(answer: RunResponse) -> str:
+    """Names the nodes that are gone for good, if all others together are too few."""
+    rows = answer["members"]
+    gone = [visible(row["node"]["name"]) for row in rows if is_agent_gone(row["gone_reason"])]
+    if not len(rows) - len(gone) < answer["run"]["config"]["min_nodes"] <= len(rows):
+        return ""
+    more = f" and {len(gone) - _NAMES_MAX} more" if len(gone) > _NAMES_MAX else ""
+    return f"too few nodes are left without {', '.join(gone[:_NAMES_MAX])}{more}"

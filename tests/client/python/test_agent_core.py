@@ -1,0 +1,222 @@
+"""The agent's core in scripted time: freezes, the hold, planned saves, a lack of nodes, and the agent's end."""
+
+import copy
+from typing import Any
+
+import pytest
+from rallypoint._agent.core import effects, events
+from rallypoint._agent.core.effects import Call, Freeze, HostsSeen, KillFrozen, ProbeHosts, Thaw
+from rallypoint._agent.core.hold import Hold
+from rallypoint._agent.core.values import JobEnd
+from rallypoint._agent.core.workers import Phase
+from rallypoint.errors import DeadlineExceeded, FailedPrecondition, NotFound, Unavailable
+from scripted_core import NO_ANSWER, ScriptedCore
+
+HELD = {"run": {"state": "FORMING"}}
+SUSPENDED, BROKEN = events.News("suspended"), events.News("broken")
+SIGNAL = events.Interrupted(is_signal=True)
+SAVED = effects.Saved(have_all=True)
+
+
+def test_a_step_leaves_the_state_before_it_unchanged() -> None:
+    core = ScriptedCore()
+    before, kept = core.state, copy.deepcopy(core.state)
+    core.post(events.News("save", count=1), SUSPENDED, BROKEN, SIGNAL, events.Shutdown())
+    assert before == kept != core.state
+
+
+def test_an_exit_is_a_failure_only_of_the_workers_that_run() -> None:
+    core = ScriptedCore()
+    core.post(events.WorkersEnding(), events.WorkerFailed(1))
+    assert core.state.workers.phase == Phase.ENDING
+    core.post(events.WorkersStopped(), events.Joining(), events.WorkersStarted(1))
+    assert core.post(events.WorkerFailed(1)) == [] and core.post(events.WorkerFailed(2)) == [effects.ReportFailure()]
+
+
+# ---- freezes ----
+
+
+def test_a_freeze_comes_before_its_log_line_and_is_repeated_until_it_ends() -> None:
+    core = ScriptedCore()
+    assert [type(effect) for effect in core.post(SUSPENDED)] == [Freeze, effects.Log]
+    core.run(3)
+    assert len(core.of_kind(Freeze)) >= 10
+    core.post(events.News("resumed"))
+    core.run(3)
+    assert core.of_kind(Freeze, Thaw)[-1] == Thaw()
+
+
+def test_a_signal_kills_workers_that_are_frozen_for_lost_contact() -> None:
+    core = ScriptedCore()
+    core.post(SUSPENDED)
+    assert KillFrozen() in core.post(SIGNAL)
+    assert core.post(events.WorkerFailed(1)) == []
+
+
+def test_a_signal_spares_workers_that_run_or_may_still_save() -> None:
+    running, on_peers, saving = ScriptedCore(), ScriptedCore(has_roll_calls=True), ScriptedCore()
+    embedded = ScriptedCore(embedded_hosts="a:29400")
+    run_save(saving, saved=NO_ANSWER)
+    for core in (on_peers, saving, embedded):
+        core.post(SUSPENDED)
+        core.run(0.5)
+    assert not any(KillFrozen() in core.post(SIGNAL) for core in (running, on_peers, saving, embedded))
+
+
+# ---- the hold ----
+
+
+def test_workers_run_while_the_hold_is_renewed_and_freeze_before_it_expires() -> None:
+    core = ScriptedCore()
+    core.post(BROKEN)
+    core.run(20, lambda _: HELD)
+    asked_at, seconds = core.state.hold.asked_at, core.of_kind(Call)[-1].request["for_ms"] / 1000
+    while not core.of_kind(Freeze):
+        core.run(0.1)
+    assert asked_at + seconds - 1 < core.now < asked_at + seconds - 0.3
+    core.run(1, lambda _: HELD)
+    assert core.of_kind(Thaw) and core.state.hold.state == Hold.CONFIRMED
+
+
+def test_a_refused_hold_keeps_the_workers_frozen() -> None:
+    core = ScriptedCore()
+    core.post(BROKEN)
+    core.run(1, lambda _: FailedPrecondition("a later round has begun"))
+    assert core.state.hold.state == Hold.LOST and core.state.are_workers_frozen
+
+
+@pytest.mark.parametrize(("answer", "may_save"), [(HELD, True), (Unavailable("away"), False)])
+def test_a_frozen_save_continues_only_with_a_hold(answer: Any, may_save: bool) -> None:
+    core = ScriptedCore()
+    core.post(SUSPENDED, BROKEN, events.SaveIsFrozen())
+    core.run(1, lambda _: answer)
+    assert not core.state.hold.tries_left
+    assert core.state.hold.may_complete_save == bool(core.of_kind(Thaw)) == may_save
+
+
+# The hold expires after 2.5 s, and refusing members count as dead after about 3.7 s.
+@pytest.mark.parametrize(
+    ("does_refuse", "seconds", "state"),
+    [(True, 3.0, Hold.CONFIRMED), (True, 4.5, Hold.CONFIRMED), (False, 4.5, Hold.LOST)],
+)
+def test_frozen_workers_continue_only_if_the_host_was_seen_dead(does_refuse: bool, seconds: float, state: Hold) -> None:
+    core = ScriptedCore(embedded_hosts="a:29400")
+    core.post(BROKEN)
+    core.run(seconds, lambda task: HostsSeen(does_refuse) if isinstance(task, ProbeHosts) else DeadlineExceeded("away"))
+    core.run(5, lambda task: HostsSeen(False, task.asks_member) if isinstance(task, ProbeHosts) else NotFound("no run"))
+    assert core.of_kind(Freeze) and core.state.hold.state == state
+
+
+# ---- planned saves ----
+
+
+def run_save(core: ScriptedCore, saved: Any = SAVED, agreement: Any = None, confirmation: Any = NO_ANSWER) -> None:
+    answers = {
+        "HoldWorkers": effects.Offer(calls=4),
+        "Rendezvous/Agree": agreement or {"call": "5", "failure": ""},
+        "AwaitSaving": True,
+        "AwaitSaved": saved,
+        "Rendezvous/Confirm": confirmation,
+        "ResumeWorkers": False,
+        "Rendezvous/Hold": NO_ANSWER,
+    }
+    core.post(events.News("save", count=1))
+    core.run(1, lambda task: answers[task.method if isinstance(task, Call) else type(task).__name__])
+
+
+@pytest.mark.parametrize("is_assumed", [False, True])
+def test_the_log_and_the_cluster_learn_that_a_save_is_only_assumed(is_assumed: bool) -> None:
+    core = ScriptedCore()
+    run_save(core, SAVED._replace(is_assumed=is_assumed), confirmation={"failure": ""})
+    assert core.of_kind(Call)[-1].request["is_assumed"] == ("job.saved()" in core.log) == is_assumed
+    assert core.of_kind(effects.ResumeWorkers) and not core.state.save.under_way
+
+
+def test_a_save_that_replaces_an_assumed_one_is_under_way_at_once() -> None:
+    core = ScriptedCore()
+    run_save(core)
+    core.post(events.Done(core.tasks[0], {"failure": "", "next_save": 2}))
+    assert core.state.save.under_way == {2}
+
+
+def test_workers_stay_where_they_are_if_the_round_ends_for_a_move() -> None:
+    core = ScriptedCore()
+    run_save(core, confirmation=FailedPrecondition("the round is over"))
+    core.post(BROKEN)
+    core.run(10)
+    assert not core.of_kind(effects.ResumeWorkers) and not core.state.save.under_way
+
+
+def test_an_unknown_agreement_ends_the_round_and_releases_no_worker() -> None:
+    core = ScriptedCore()
+    run_save(core, agreement=NotFound("no such run"))
+    assert "not known" in core.state.seat.end_cause and not core.of_kind(effects.ReleaseWorkers)
+
+
+# ---- too few nodes ----
+
+
+def description(gone_reason: str, others: int = 1) -> dict[str, Any]:
+    rows = [{"node": {"name": "c"}, "gone_reason": gone_reason}, *[{"node": {"name": "b"}, "gone_reason": ""}] * others]
+    return {"run": {"state": "FORMING", "config": {"min_nodes": 2}}, "members": rows, "nodes_present": others}
+
+
+def waiting_core(are_tasks_final: bool = True) -> ScriptedCore:
+    core = ScriptedCore(embedded_hosts="a:29400", are_tasks_final=are_tasks_final)
+    core.post(BROKEN, events.WorkersGone(), events.JoinSent())
+    return core
+
+
+@pytest.mark.parametrize(
+    ("answer", "fails"),
+    [
+        (description("left: its agent was stopped or has exited"), True),
+        (description("was lost: its connection broke and did not come back within 3 s"), True),
+        (description("was lost: its connection broke or went silent, and did not come back within 3 s"), False),
+        (description("was lost: not heard for 30 s"), False),
+        (description("left", others=2), False),
+        (HostsSeen(do_most_refuse=True), True),
+        (HostsSeen(), False),
+    ],
+)
+def test_a_job_of_slurm_tasks_fails_30_s_after_it_has_lost_too_many(answer: Any, fails: bool) -> None:
+    def reply(task: effects.Task) -> Any:
+        return Unavailable("away") if isinstance(answer, HostsSeen) and isinstance(task, Call) else answer
+
+    core, patient = waiting_core(), waiting_core(are_tasks_final=False)
+    core.run(30, reply)
+    assert not core.state.shortage.failure
+    core.run(4, reply)
+    patient.run(60, reply)
+    assert bool(core.state.shortage.failure) == fails and not patient.state.shortage.failure
+
+
+def test_a_spare_ends_the_lack_of_nodes() -> None:
+    core = waiting_core()
+    core.run(25, lambda _: description("left"))
+    core.run(25, lambda _: description("left", others=2))
+    assert not core.state.shortage.failure
+
+
+# ---- the agent's end ----
+
+
+@pytest.mark.parametrize(("state", "code"), [("SUCCEEDED", 0), ("FAILED", 1), ("CANCELLED", 1), ("CLOSED", 1)])
+def test_an_agent_without_a_seat_exits_with_0_only_after_a_success(state: str, code: int) -> None:
+    assert effects.Exit(code) in ScriptedCore().post(events.Refused(JobEnd("train", state, "")))
+
+
+@pytest.mark.parametrize(
+    ("end", "decision"),
+    [
+        (events.Shutdown(), effects.Finish),
+        (events.Shutdown(is_signal=True), effects.Leave),
+        (events.Shutdown(error="OSError"), effects.Leave),
+        (events.Shutdown(error="too late", has_timed_out=True), effects.CloseRun),
+        (events.Shutdown(failure="rank 1 failed"), effects.CloseRun),
+    ],
+)
+def test_only_a_failure_for_good_closes_the_run(end: events.Shutdown, decision: type) -> None:
+    core = ScriptedCore()
+    core.post(end, end)
+    assert [type(effect) for effect in core.of_kind(effects.Decision)] == [decision]
