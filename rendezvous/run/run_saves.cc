@@ -12,9 +12,9 @@
 // A move is wanted if a node was told to stop, a seated node is drained, or newcomers wait. If its save is
 // called off, the move happens without one.
 //
-// An agent assumes the save of a worker that does not call saved(), when its writers seem to be done. It
-// waits less for them if it was told that the workers go on. No move may rely on such a save, so a second one
-// begins.
+// An agent assumes the save of a worker that does not call saved(), when its writers seem to be done. If
+// it was told that the workers go on, a thread that is only quiet counts as done too. No move may rely on such
+// a save, so a second one begins.
 #include "rendezvous/run/run_saves.h"
 
 #include <algorithm>
@@ -76,6 +76,7 @@ Result<AfterEvent> RunPlannedSaves::take_offer(const v1::AgreeRequest& request) 
   save.set_agreed_number(save.number());
   save.set_agreed_call(save.highest_calls() + 1);
   save.set_workers_go_on(context_.has(since::kAssumedSaves) && move_cause().empty());
+  save.clear_has_quiet_thread();
   save.set_deadline_us(context_.now_us() + save.save_ms() * 1000);
   save.clear_answers();
   context_.wake_run();
@@ -92,6 +93,7 @@ Result<bool> RunPlannedSaves::take_confirmation(const v1::ConfirmRequest& reques
   v1::SaveState& save = *row_.mutable_save();
   if (request.has_exit()) save.set_has_exit(true);
   if (request.is_assumed() && context_.has(since::kAssumedSaves)) save.set_assumed_number(save.number());
+  if (request.has_quiet_thread() && save.workers_go_on()) save.set_has_quiet_thread(true);
   save.set_answers(save.answers() + 1);
   return save.answers() >= round_->nodes();
 }
@@ -103,7 +105,7 @@ std::optional<RoundBreak> RunPlannedSaves::complete_save() {
   const bool is_assumed = save.assumed_number() == save.number();
   const std::string move = move_cause();
   // Workers that have exited cannot save again.
-  const bool must_repeat = is_assumed && save.workers_go_on() && !save.has_exit();
+  const bool must_repeat = save.has_quiet_thread() && !save.has_exit();
   if (!move.empty() && !must_repeat)
     return move_break(is_assumed ? kAssumedSaveText : "all workers saved first");
   if (save.has_exit()) {
@@ -211,6 +213,7 @@ bool RunPlannedSaves::drop_assumed_saves() {
   if (row_.save().assumed_number() == 0 && !row_.save().workers_go_on()) return false;
   row_.mutable_save()->clear_assumed_number();
   row_.mutable_save()->clear_workers_go_on();
+  row_.mutable_save()->clear_has_quiet_thread();
   return true;
 }
 

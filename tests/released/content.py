@@ -248,7 +248,7 @@ def write_version_8(node: Node) -> None:
     call(node, "/rendezvous/save", {"run": "assumed"})
     save = {"run": "assumed", "node": "u", "round": 1, "save": 1}
     call(node, "/rendezvous/agree", {**save, "calls": 10, "save_ms": DAY_MS})
-    call(node, "/rendezvous/confirm", {**save, "is_assumed": True})
+    call(node, "/rendezvous/confirm", {**save, "is_assumed": True, "has_quiet_thread": True})
 
 
 def write(node: Node, version: int) -> None:

@@ -84,9 +84,10 @@ class RunSaves : public ::testing::Test, public Story {
   Answer confirm(const std::string& name) {
     return send(Kind::kConfirm, about_save<v1::ConfirmRequest>(name, round(), save().number()));
   }
-  Answer assume(const std::string& name, bool has_exit = false) {
+  Answer assume(const std::string& name, bool has_exit = false, bool has_quiet_thread = true) {
     auto request = about_save<v1::ConfirmRequest>(name, round(), save().number());
     request.set_is_assumed(true);
+    request.set_has_quiet_thread(has_quiet_thread);
     request.set_has_exit(has_exit);
     return send(Kind::kConfirm, request);
   }
@@ -217,6 +218,16 @@ TEST_F(RunSaves, AMoveRepeatsASaveThatWasAssumedForWorkersThatGoOn) {
   EXPECT_EQ(row().cause(), "node b was told to stop; all workers saved first");
 }
 
+TEST_F(RunSaves, AMoveDoesNotRepeatAnAssumedSaveWhoseWritersHaveEnded) {
+  use_version(ClusterVersion::k8);
+  ask_for_save();
+  EXPECT_TRUE(agree());
+  drain("b");
+  assume("a", /*has_exit=*/false, /*has_quiet_thread=*/false);
+  confirm("b");
+  EXPECT_THAT(row().cause(), HasSubstr("node b is drained; the save is assumed"));
+}
+
 TEST_F(RunSaves, AMoveDoesNotRepeatAConfirmedSave) {
   use_version(ClusterVersion::k8);
   ask_for_save();
@@ -248,7 +259,7 @@ TEST_F(RunSaves, VersionSevenKnowsNoAssumedSaves) {
   assume("a");
   use_version(ClusterVersion::k7);
   EXPECT_EQ(save().assumed_number(), 0U);
-  EXPECT_FALSE(save().workers_go_on());
+  EXPECT_FALSE(save().workers_go_on() || save().has_quiet_thread());
   assume("b");
   ask_for_save();
   EXPECT_FALSE(agree());
