@@ -49,18 +49,25 @@ def test_a_freeze_comes_before_its_log_line_and_is_repeated_until_it_ends() -> N
 def test_a_signal_kills_workers_that_are_frozen_for_lost_contact() -> None:
     core = ScriptedCore()
     core.post(SUSPENDED)
+    core.run(6)
     assert KillFrozen() in core.post(SIGNAL)
     assert core.post(events.WorkerFailed(1)) == []
 
 
 def test_a_signal_spares_workers_that_run_or_may_still_save() -> None:
     running, on_peers, saving = ScriptedCore(), ScriptedCore(has_roll_calls=True), ScriptedCore()
-    embedded = ScriptedCore(embedded_hosts="a:29400")
     run_save(saving, saved=NO_ANSWER)
-    for core in (on_peers, saving, embedded):
+    for core in (on_peers, saving):
         core.post(SUSPENDED)
-        core.run(0.5)
-    assert not any(KillFrozen() in core.post(SIGNAL) for core in (running, on_peers, saving, embedded))
+        core.run(6)
+    assert not any(KillFrozen() in core.post(SIGNAL) for core in (running, on_peers, saving))
+
+
+def test_a_signal_in_a_short_freeze_repeats_it_until_contact_returns() -> None:
+    core = ScriptedCore()
+    core.post(SUSPENDED)
+    assert core.post(SIGNAL) == core.post(events.Tick(have_workers=True)) == [Freeze()]
+    assert Thaw() in core.post(events.News("resumed"))
 
 
 # ---- the hold ----
@@ -156,9 +163,10 @@ def test_an_unknown_agreement_ends_the_round_and_releases_no_worker() -> None:
 # ---- too few nodes ----
 
 
-def description(gone_reason: str, others: int = 1) -> dict[str, Any]:
+def description(gone_reason: str, others: int = 1, last_round: int = 1) -> dict[str, Any]:
     rows = [{"node": {"name": "c"}, "gone_reason": gone_reason}, *[{"node": {"name": "b"}, "gone_reason": ""}] * others]
-    return {"run": {"state": "FORMING", "config": {"min_nodes": 2}}, "members": rows, "nodes_present": others}
+    run = {"state": "FORMING", "last_round": last_round, "config": {"min_nodes": 2, "max_nodes": 3}}
+    return {"run": run, "members": rows, "nodes_present": others}
 
 
 def waiting_core(are_tasks_final: bool = True) -> ScriptedCore:
@@ -175,6 +183,7 @@ def waiting_core(are_tasks_final: bool = True) -> ScriptedCore:
         (description("was lost: its connection broke or went silent, and did not come back within 3 s"), False),
         (description("was lost: not heard for 30 s"), False),
         (description("left", others=2), False),
+        (description("left", last_round=0), False),
         (HostsSeen(do_most_refuse=True), True),
         (HostsSeen(), False),
     ],
@@ -189,6 +198,23 @@ def test_a_job_of_slurm_tasks_fails_30_s_after_it_has_lost_too_many(answer: Any,
     core.run(4, reply)
     patient.run(60, reply)
     assert bool(core.state.shortage.failure) == fails and not patient.state.shortage.failure
+
+
+@pytest.mark.parametrize("event", [SUSPENDED, events.WorkIsOver()])
+def test_dead_members_fail_the_job_although_nothing_has_ended_its_round(event: events.Event) -> None:
+    core = ScriptedCore(embedded_hosts="a:29400", are_tasks_final=True)
+    core.post(event)
+    for seconds, seen in ((2, HostsSeen()), (34, HostsSeen(do_most_refuse=True))):
+        core.run(seconds, lambda task, seen=seen: Unavailable("away") if isinstance(task, Call) else seen)
+    assert core.state.seat.end_cause is None and core.state.shortage.failure
+
+
+def test_a_slow_answer_does_not_restart_the_wait() -> None:
+    core = waiting_core()
+    core.run(20, lambda _: description("left"))
+    core.run(3, lambda task: DeadlineExceeded("slow") if isinstance(task, Call) else HostsSeen())
+    core.run(11, lambda _: description("left"))
+    assert core.state.shortage.failure
 
 
 def test_a_spare_ends_the_lack_of_nodes() -> None:

@@ -53,6 +53,12 @@ ROWS = {
     "a relaunch": (Scene("new", 2, [HERE], WAITING), CLOSE, CLOSE),
     "a relaunch on another host": (Scene("new", 2, [THERE, SIBLING_WITH_RIVAL], WAITING), WAIT, WAIT),
     "a whole relaunch before the first round": (Scene("new", 2, [HERE, SIBLING], STUCK), CLOSE, CLOSE),
+    "an elastic relaunch before the first round": (Scene("new", 4, [HERE, SIBLING], STUCK), CLOSE, CLOSE),
+    "a running round with a spare that has outlived its members": (
+        Scene("new", 2, [dataclasses.replace(SURVIVOR, is_here=False), SIBLING_WITH_RIVAL], RUNNING),
+        FAIL,
+        FAIL,
+    ),
     "a running round": (Scene("new", 2, [HERE], RUNNING), FAIL, FAIL),
     "a running round on another host": (Scene("new", 2, [THERE, SIBLING_WITH_RIVAL], RUNNING), FAIL, FAIL),
     "a restart": (Scene("new", 2, [HERE], RESTARTING), FAIL, FAIL),

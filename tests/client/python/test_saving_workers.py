@@ -338,6 +338,18 @@ def test_a_quiet_thread_that_is_no_daemon_delays_only_a_move(worker: Worker, tmp
     assert worker.has_saved()
 
 
+def test_a_later_move_still_waits_for_the_quiet_thread_of_an_earlier_save(worker: Worker) -> None:
+    worker.do("from rallypoint._worker import writers; writers._QUIET_SECONDS = 0", FIRST_CALL)
+    worker.begin_save(is_move=False)
+    worker.begin(
+        "threading.Thread(target=time.sleep, args=(600,)).start(); POINT.should_save(); train_until_save(); POINT.should_save()"
+    )
+    assert worker.has_saved() and worker.links.has_quiet_thread()
+    worker.links.resume()
+    worker.links.release(worker.links.hold(2, 30) + 1, is_move=True)
+    assert worker.links.wait_until_saving(time.monotonic() + 30) and not worker.has_saved(1.5)
+
+
 @pytest.mark.parametrize("is_agreed", [True, False])
 def test_a_move_waits_for_such_a_thread(worker: Worker, is_agreed: bool) -> None:
     worker.do("from rallypoint._worker import writers; writers._QUIET_SECONDS = 0", FIRST_CALL)

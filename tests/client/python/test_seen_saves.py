@@ -119,6 +119,13 @@ def test_a_file_on_fuse_is_judged_without_its_content(
     assert wait_for("the save", lambda: (seen := files.look()) and not seen.is_on_trial and seen, 60).kind == Kind[kind]
 
 
+def test_a_large_file_on_fuse_may_pause_and_a_text_file_there_is_no_checkpoint(tmp_path: pathlib.Path) -> None:
+    (tmp_path / "last.tar").write_bytes(bytes(1 << 20))
+    files = [writes._File("last.tar", Kind.UNKNOWN, os.stat(tmp_path / "last.tar"), 0, 0, one) for one in (True, False)]
+    assert [file.is_written(20) for file in files] == [True, False]
+    assert kind_of("checkpoints.json", None) == Kind.UNKNOWN
+
+
 def test_a_file_that_grows_as_slowly_as_metrics_never_passes_its_trial(start: Start) -> None:
     worker, process = start(WRITE + "write('losses', bytes(8))")
     process.stdout.readline()

@@ -8,7 +8,7 @@ embedded       runs the members of the backend rallypoint-embedded
 outages        has the waits of on_lost=peers and on_lost=continue; attendance carries the roll calls
 round_ends     finds out why a round has ended, and which node that costs a restart
 credentials    finds the agent's login, and keeps its password from the workers
-slurm          finds out whether the agent is Slurm's task; compat reads RALLYPOINT_COMPAT
+slurm          finds out whether the agent is Slurm's task
 rank_order     gives the labels for rank_order=numeric
 node_check     runs the user's check before each join; node_facts finds the node's versions and devices
 round_setup    opens the TCPStore ports and prepares the workers' environment; lighthouse opens the port for torchft

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from typing import Any, TypeVar
 
@@ -109,11 +110,17 @@ class Driver:
             if self._is_closed and not self._state.workers.exist:
                 return
             time.sleep(TICK_SECONDS)
-            starts = self._state.workers.starts
-            have_workers = self._have_workers()
-            with self._changed:  # The workers that were seen may be those of the round before.
-                effects = self._step(Tick(have_workers or starts != self._state.workers.starts))
+            try:
+                effects = self._step_with_tick()
+            except Exception:  # noqa: BLE001 (Without ticks, no lease would end.)
+                effects = [Log(f"the agent has a fault, and goes on:\n{traceback.format_exc()}", logging.ERROR)]
             self._start_tasks(effects)
             if any(isinstance(effect, Log) for effect in effects):
                 with contextlib.suppress(RuntimeError):  # This thread must end the next lease even if the log blocks.
                     start_thread("log", self._write, effects)
+
+    def _step_with_tick(self) -> list[Effect]:
+        starts = self._state.workers.starts
+        have_workers = self._have_workers()
+        with self._changed:  # The workers that were seen may be those of the round before.
+            return self._step(Tick(have_workers or starts != self._state.workers.starts))

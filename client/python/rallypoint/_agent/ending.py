@@ -9,7 +9,7 @@ import signal
 import time
 
 from .._visible import visible
-from .compat import Compat
+from .._worker.compat import Compat
 from .core import events
 from .core.hold import Hold
 from .ending_rule import Action, Cause, NextRound, Situation, WorkerState, decide, reason_to_spare
@@ -59,6 +59,8 @@ class Ending:
     def spare(self) -> None:
         """Returns when the workers are due for their signal."""
         if self._timed_at is None:
+            if links := self._saves.links:
+                links.expect_move()  # The workers do not go on after a save that is under way.
             self._continue_frozen_save()
         while not self._due and (actions := self._decide(None, self._limits.grace_seconds)):
             if Action.WAIT in actions.values():
@@ -122,8 +124,9 @@ class Ending:
         if not (is_saving or self._has_seen_save() or state.hold.reason):
             return False
         self._core.post(events.SaveIsFrozen())
-        self._core.wait_for(lambda state: not state.hold.tries_left)
-        return self._core.state.hold.may_complete_save
+        while (hold := self._core.state.hold).tries_left:  # Another thread may ask again meanwhile.
+            self._core.wait_for(lambda state: not state.hold.tries_left)
+        return hold.may_complete_save
 
     def _has_seen_save(self) -> bool:
         return any(state.save for state in list(self._states.values()))  # The guard's thread asks too.

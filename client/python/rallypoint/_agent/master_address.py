@@ -7,13 +7,14 @@ an address. Only each node can tell whether an alias works there, and it keeps t
 from __future__ import annotations
 
 import contextlib
+import functools
 import ipaddress
 import socket
 import urllib.parse
 from collections.abc import Iterator
 from typing import Any
 
-_PROBE_SECONDS = 1.0  # A firewall that drops IPv4 delays a round by this time.
+_PROBE_SECONDS = 1.0  # A firewall that drops IPv4 delays each try by this time.
 
 
 def _targets(endpoints: list[str], family: int = socket.AF_UNSPEC) -> Iterator[tuple[int, Any]]:
@@ -50,9 +51,10 @@ def _own_ipv4(endpoints: list[str]) -> Iterator[str]:
                 yield address
 
 
-def _own_names(address: str) -> Iterator[str]:
-    yield socket.gethostname()
-    yield socket.getfqdn(address)  # This is the address itself if it has no name.
+@functools.cache
+def _own_names(address: str) -> tuple[str, str]:
+    """A name server that is down must not delay each round. An address without a name stands for itself."""
+    return socket.gethostname(), socket.getfqdn(address)
 
 
 def _resolves_to(name: str, address: str) -> bool:

@@ -16,6 +16,7 @@ from .. import _native
 from .._reports import is_outage
 from .._torch_versions import rendezvous_api
 from .._visible import visible
+from .._worker.compat import Compat, read_compat
 from ..errors import (
     DeadlineExceeded,
     FailedPrecondition,
@@ -27,7 +28,6 @@ from ..errors import (
 )
 from ..jobs import FINAL
 from ..security import Security
-from .compat import Compat, read_compat
 from .core import effects, events
 from .core.step import END_SECONDS, State
 from .core.values import SAVE_SECONDS, UNIMPLEMENTED, JobEnd, Round, Settings

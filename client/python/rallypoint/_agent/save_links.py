@@ -300,6 +300,11 @@ class SaveLinks:
         with self._changed:
             return any(link.is_unconfirmed or link.rank in self._exited_after_save for link in self._held)
 
+    def has_quiet_thread(self) -> bool:
+        """True if a worker counts as saved only because the workers go on."""
+        with self._changed:
+            return any(link.is_unconfirmed and link.has_quiet_thread for link in self._held)
+
     def has_exit_after_save(self) -> bool:
         with self._changed:
             return bool(self._exited_after_save)

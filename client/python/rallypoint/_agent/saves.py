@@ -39,8 +39,12 @@ def _execute_saves(membership: Membership, links: SaveLinks) -> None:
             return effects.Offer(refusal=str(refusal))
 
     def await_saved(task: effects.AwaitSaved) -> effects.Saved:
-        have_all = links.wait_until_saved(task.deadline)
-        return effects.Saved(have_all, links.is_assumed(), links.has_exit_after_save(), links.failure())
+        have_all, is_assumed, has_exit = (
+            links.wait_until_saved(task.deadline),
+            links.is_assumed(),
+            links.has_exit_after_save(),
+        )
+        return effects.Saved(have_all, is_assumed, has_exit, links.failure(), links.has_quiet_thread())
 
     def resume(task: effects.ResumeWorkers) -> bool:
         if not (task.unless_exited and links.has_exit_after_save()):

@@ -24,8 +24,8 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from .._torch_versions import rendezvous_api
+from .._worker.compat import read_compat
 from ..errors import RallypointError
-from .compat import read_compat
 from .core import effects, events
 from .core.workers import BEFORE_ENDING, BEFORE_STOP, Phase
 from .driver import start_thread

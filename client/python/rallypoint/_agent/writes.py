@@ -27,6 +27,7 @@ _PAUSE_SECONDS = 5.0  # From then on, it gets this time for each such growth.
 _SECOND_LOOK_SECONDS = 0.15  # A file may only seem old, because the clock of its server is behind.
 _SCAN_SECONDS = 2.0  # A scan that takes longer waits for a file system.
 _HEAD_BYTES = 4096
+_LARGE_BYTES = 1 << 20  # A file of this size that cannot be read may pause like a checkpoint.
 
 _NO_DATA = re.compile(
     r"^/(proc|sys)/|^/dev/(?!shm/)|^/dev/shm/(torch_|nccl|cuda|sem\.|psm_|__KMP)|^/memfd:| \(deleted\)$"
@@ -40,6 +41,7 @@ _LOG_WORD = re.compile(r"(?<![a-z])(logs?|metrics?|events?|history|stats|trace|s
 _CHECKPOINT_WORD = re.compile(
     r"checkpoint|ckpt|\.(pt|pth|safetensors|distcp)\b|(model|weights|optimizer|snapshot)[-_\d]*(\.|$)"
 )
+_TEXT_ENDING = re.compile(r"\.(json|ya?ml|toml|md)$")
 _ANNOUNCEMENT = re.compile(announcement.PREFIX + r"(\d+)-")
 # The beginnings of a ZIP archive as of torch.save(), of its older format, and of safetensors.
 _CHECKPOINT_HEAD = re.compile(rb'PK\x03\x04|\x80\x02\x8a\x0al\xfc|.{4}\0{4}\{"', re.DOTALL)
@@ -57,14 +59,14 @@ class Kind(enum.IntEnum):
     ANNOUNCEMENT = 3
 
 
-def kind_of(path: str, head: bytes) -> Kind:
+def kind_of(path: str, head: bytes | None) -> Kind:
     """`head` is the beginning of the file. Without it, only the name decides."""
     name = os.path.basename(path).lower()
-    if _CHECKPOINT_HEAD.match(head):
+    if _CHECKPOINT_HEAD.match(head or b""):
         return Kind.CHECKPOINT
     if _LOG_ENDING.search(name) or (_LOG_WORD.search(name) and not _CHECKPOINT_WORD.search(name)):
         return Kind.LOG
-    is_text = bool(_LINES.fullmatch(head))
+    is_text = bool(_TEXT_ENDING.search(name) if head is None else _LINES.fullmatch(head))
     if _CHECKPOINT_WORD.search(name):
         return Kind.UNKNOWN if is_text or _LOG_WORD.search(name) else Kind.CHECKPOINT
     return Kind.LOG if is_text else Kind.UNKNOWN
@@ -87,6 +89,7 @@ class _File:
     status: os.stat_result  # at written_at
     written_at: float
     found_at: float
+    is_unread: bool = False
     has_grown: bool = False
 
     def update(self, status: os.stat_result, now: float) -> None:
@@ -100,6 +103,7 @@ class _File:
         if self.kind == Kind.CHECKPOINT:
             return self.has_grown or now - self.written_at < QUIET_SECONDS
         seconds = _PAUSE_SECONDS if self.has_grown else _TRIAL_SECONDS
+        seconds = QUIET_SECONDS if self.is_unread and self.status.st_size >= _LARGE_BYTES else seconds
         return self.kind == Kind.UNKNOWN and now - self.written_at < seconds
 
     def needs_second_look(self, now: float) -> bool:
@@ -127,12 +131,13 @@ def _mounts(link: str) -> bytes:
     return (Path(link).parents[1] / "mountinfo").read_bytes()
 
 
-def _read_head(link: str, device: int) -> bytes:
-    """Returns nothing on FUSE, where a read or a close() can publish half of the file, as gcsfuse does."""
+def _read_head(link: str, device: int) -> bytes | None:
+    """Returns None on FUSE, where a read or a close() can publish half of the file, as gcsfuse does."""
     with contextlib.suppress(OSError):
-        if b"%d:%d" % (os.major(device), os.minor(device)) not in _FUSE_DEVICE.findall(_mounts(link)):
-            with open(link, "rb", buffering=0) as file:
-                return file.read(_HEAD_BYTES) or b""
+        if b"%d:%d" % (os.major(device), os.minor(device)) in _FUSE_DEVICE.findall(_mounts(link)):
+            return None
+        with open(link, "rb", buffering=0) as file:
+            return file.read(_HEAD_BYTES) or b""
     return b""
 
 
@@ -192,7 +197,8 @@ class Writes:
         file, now = self._files.get((status.st_dev, status.st_ino)), time.monotonic()
         if file is None or file.path != path:
             age = max(0.0, time.time() - status.st_mtime)
-            return _File(path, kind_of(path, _read_head(link, status.st_dev)), status, now - age, now)
+            head = _read_head(link, status.st_dev)
+            return _File(path, kind_of(path, head), status, now - age, now, is_unread=head is None)
         if file.status.st_size < min(status.st_size, _HEAD_BYTES):
             file.kind = kind_of(path, _read_head(link, status.st_dev))
         file.update(status, now)

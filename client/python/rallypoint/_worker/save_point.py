@@ -169,7 +169,7 @@ class SavePoint:
                 self.saved_when_written()
             return False
         self._is_saving = DEFERRAL.is_saving = True
-        self._writers = Writers() if self._agent_waits else None
+        self._writers = Writers(self._writers) if self._agent_waits else None
         self._send("saving")
         return True
 

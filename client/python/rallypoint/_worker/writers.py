@@ -10,6 +10,7 @@ import dataclasses
 import enum
 import gc
 import importlib
+import math
 import os
 import sys
 import threading
@@ -19,6 +20,7 @@ from pathlib import Path
 from types import FrameType
 
 from .children import loader_pids
+from .compat import Compat, read_compat
 
 _QUIET_SECONDS = 10.0  # A thread or a child may never end. It is quiet if it does no more than a logger for so long.
 _LOGGER_BYTES = 1 << 20
@@ -112,8 +114,11 @@ def _read_work(folder: Path, clock: int) -> _Work:
 class Writers:
     """Create it when the save begins."""
 
-    def __init__(self) -> None:
-        self._other_threads = {*_busy_threads(), threading.main_thread()}
+    def __init__(self, earlier: Writers | None = None) -> None:
+        """A quiet thread of the `earlier` save may get this one too, as that of a pool does."""
+        unfinished = {thread for thread in earlier.threads if not thread.daemon} if earlier else set()
+        self._other_threads = {*_busy_threads(), threading.main_thread()} - unfinished
+        self._logger_cpu_seconds = _LOGGER_CPU_SECONDS if read_compat() == Compat.NONE else math.inf
         # A timer that starts its own successor would be a new writer for ever.
         self._other_intervals = {*map(_interval, threading.enumerate())} - {None}
         self._other_pids = _child_pids()
@@ -122,15 +127,21 @@ class Writers:
         self._active_at = 0.0
         self._recent = _Work()  # since _active_at
 
+    @property
+    def threads(self) -> set[threading.Thread]:
+        """Those of the last look."""
+        return self._writers[0]
+
     def look(self) -> Progress:
         threads = _busy_threads() - self._other_threads
         threads = {thread for thread in threads if _interval(thread) not in self._other_intervals}
         pids = _child_pids() - self._other_pids - loader_pids()
         pids = {pid for pid in pids if _read(Path(f"/proc/{pid}/cmdline"))}  # A zombie has none.
         if not threads and not pids:
+            self._writers = threads, pids
             return Progress.WRITTEN
         self._add_work(_work_of(threads, pids))
-        has_worked = self._recent.bytes_moved >= _LOGGER_BYTES or self._recent.cpu_seconds >= _LOGGER_CPU_SECONDS
+        has_worked = self._recent.bytes_moved >= _LOGGER_BYTES or self._recent.cpu_seconds >= self._logger_cpu_seconds
         if has_worked or (threads, pids) != self._writers:
             self._writers, self._recent, self._active_at = (threads, pids), _Work(), time.monotonic()
         if time.monotonic() < self._active_at + _QUIET_SECONDS:

@@ -117,6 +117,7 @@ class Saved(NamedTuple):
     is_assumed: bool = False  # A worker has not called saved().
     has_exit: bool = False  # A worker has exited with 0 in place of confirming.
     failure: str = ""
+    has_quiet_thread: bool = False  # A move would still wait for it.
 
 
 @dataclass(frozen=True, eq=False)

@@ -39,6 +39,7 @@ class ConfirmRequest(TypedDict, total=False):
     save: int
     has_exit: bool
     is_assumed: bool
+    has_quiet_thread: bool
 
 
 class ConfirmResponse(TypedDict, total=False):
@@ -292,6 +293,7 @@ class SaveState(TypedDict, total=False):
     saved_number: int
     assumed_number: int
     workers_go_on: bool
+    has_quiet_thread: bool
 
 
 SaveStatePhase = Literal[

@@ -218,6 +218,7 @@ class Save:
             turn.log(_ASSUMED)
         request = ConfirmRequest(run=settings.run, node=settings.name, round=self.round.number, save=self.number)
         request["has_exit"], request["is_assumed"] = saved.has_exit, saved.is_assumed
+        request["has_quiet_thread"] = saved.has_quiet_thread
         self.first_call = around.fence.last_call.number + 3
         self._enter(Stage.CONFIRMING, question=_ask("Rendezvous/Confirm", request, settings.save_seconds, around))
 

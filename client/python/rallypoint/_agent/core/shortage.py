@@ -27,13 +27,14 @@ _FINAL = "Slurm does not start a lost task again; set join_timeout in --rdzv_con
 class Shortage:
     failure: str = ""  # set while the agent must not wait any longer
     since: float | None = None
-    ask_at: float | None = None  # None while this node has a round
+    ask_at: float | None = None  # None while this node works
     task: Task | None = None
 
-    def take(self, event: Event, turn: Turn, seat: Seat, has_left: bool) -> None:
+    def take(self, event: Event, turn: Turn, seat: Seat, has_left: bool, has_no_work: bool) -> None:
+        """`has_no_work` says that the workers are frozen or have failed. Dead members tell of no round's end."""
         if not turn.settings.are_tasks_final:
             return
-        if has_left or seat.is_closed or not (seat.is_waiting or seat.end_cause is not None):
+        if has_left or seat.is_closed or not (seat.is_waiting or seat.end_cause is not None or has_no_work):
             self.failure, self.since, self.ask_at, self.task = "", None, None, None
         elif self.ask_at is None:
             self._note("", turn)
@@ -49,7 +50,7 @@ class Shortage:
     def _take_answer(self, done: Done, turn: Turn) -> None:
         if not isinstance(done.task, Call):
             are_gone = (done.result or HostsSeen()).do_most_refuse
-            self._note(f"the agents on {turn.settings.embedded_hosts} have ended" if are_gone else "", turn)
+            self._note(f"the agents on {turn.settings.embedded_hosts} have ended" if are_gone else None, turn)
         elif done.error is not None:
             self.task = turn.do(ProbeHosts())
         elif done.task.request["brief"] and _lacks_nodes(done.result):
@@ -57,9 +58,12 @@ class Shortage:
         else:
             self._note("" if done.task.request["brief"] else _lost_nodes(done.result), turn)
 
-    def _note(self, loss: str, turn: Turn) -> None:
+    def _note(self, loss: str | None, turn: Turn) -> None:
+        """With None, nothing new is known."""
         now, self.task = turn.now, None
         self.ask_at = now + _PAUSE_SECONDS + _PAUSE_SECONDS_PER_NODE * turn.settings.min_nodes
+        if loss is None:
+            return
         if not loss:
             self.failure, self.since = "", None
         elif self.since is None:
@@ -75,9 +79,10 @@ def _lacks_nodes(answer: RunResponse) -> bool:
 
 def _lost_nodes(answer: RunResponse) -> str:
     """Names the nodes that are gone for good, if all others together are too few."""
-    rows = answer["members"]
+    rows, config = answer["members"], answer["run"]["config"]
+    nodes = len(rows) if int(answer["run"]["last_round"]) else max(len(rows), config["max_nodes"])  # Some may start.
     gone = [visible(row["node"]["name"]) for row in rows if is_agent_gone(row["gone_reason"])]
-    if not len(rows) - len(gone) < answer["run"]["config"]["min_nodes"] <= len(rows):
+    if not nodes - len(gone) < config["min_nodes"] <= nodes:
         return ""
     more = f" and {len(gone) - _NAMES_MAX} more" if len(gone) > _NAMES_MAX else ""
     return f"too few nodes are left without {', '.join(gone[:_NAMES_MAX])}{more}"

@@ -10,7 +10,7 @@ from . import events
 from .effects import Effect, Freeze, KillFrozen, Thaw
 from .fence import Fence
 from .hold import Hold, RoundHold
-from .hosts import Hosts, Members
+from .hosts import Hosts
 from .outage import Outage
 from .outcome import Outcome
 from .roll_call import Mark, Work
@@ -24,6 +24,8 @@ from .workers import Workers
 TICK_SECONDS = 0.1  # well within the margins of the leases
 END_SECONDS = 15.0  # Finished agents wait for the end of a shorter outage, so that the job's success is recorded.
 _PARTS = ("seat", "workers", "fence", "outage", "hosts", "hold", "save", "shortage", "outcome")
+# A job that was suspended finds its cluster again within this time, and dead embedded members are known to be dead.
+_SHORT_FREEZE_SECONDS = 5.0
 _REFREEZE_SECONDS = 0.2  # Workers that somebody else has continued run for so long, and a tick.
 
 
@@ -93,9 +95,8 @@ def step(state: State, event: events.Event, now: float) -> tuple[State, list[Eff
     """Returns the next state, and what must be done for it. `now` never decreases."""
     after = dataclasses.replace(state, **{name: copy.copy(getattr(state, name)) for name in _PARTS})
     turn = Turn(state.settings, now, _as_meant(event, state))
-    if isinstance(event, events.Interrupted) and event.is_signal and _is_freeze_final(state):
+    if isinstance(event, events.Interrupted) and event.is_signal and _is_freeze_final(state, now):
         turn.log("this agent was told to stop, so its frozen workers are killed; other workers may have their ranks")
-        turn.do(Freeze())
         turn.do(KillFrozen())
         turn.post(events.WorkersEnding())
     for each in turn.events:
@@ -110,10 +111,11 @@ def _as_meant(event: events.Event, state: State) -> events.Event:
     return event
 
 
-def _is_freeze_final(state: State) -> bool:
-    """A roll call, a hold for a planned save, or the death of the embedded members may still let the workers save."""
-    may_thaw = state.fence.roll_call is not None or state.save.is_agreed or state.hosts.members == Members.DOUBTED
-    return state.workers.exist and state.fence.frozen_since is not None and not may_thaw
+def _is_freeze_final(state: State, now: float) -> bool:
+    """Otherwise the workers may still save while the agent gives its notice. ending_rule.py kills them after that."""
+    if state.fence.frozen_since is None or state.fence.roll_call is not None or state.save.stage != Stage.IDLE:
+        return False
+    return state.workers.exist and now - state.fence.frozen_since >= _SHORT_FREEZE_SECONDS
 
 
 def _take(state: State, event: events.Event, turn: Turn) -> None:
@@ -127,7 +129,9 @@ def _take(state: State, event: events.Event, turn: Turn) -> None:
     state.hold.take(event, turn, seat, fence, state.hosts)
     has_notice = outcome.has_notice or state.has_heard_notice
     state.save.take(event, Around(turn, seat, fence, state.outage, has_notice, outcome.has_left))
-    state.shortage.take(event, turn, seat, outcome.has_left)
+    state.shortage.take(
+        event, turn, seat, outcome.has_left, fence.frozen_since is not None or outcome.work == Work.ENDED
+    )
     outcome.take(event, turn, seat, fence, phase)
 
 
@@ -137,7 +141,8 @@ def _signals(before: State, after: State, event: events.Event, now: float) -> li
         return [KillFrozen()]  # Their children may be left.
     if not after.are_workers_frozen:
         return [Thaw()] if before.are_workers_frozen else []
-    if before.are_workers_frozen and not (isinstance(event, events.Tick) and now >= before.refreeze_at):
+    is_due = isinstance(event, events.Interrupted) or (isinstance(event, events.Tick) and now >= before.refreeze_at)
+    if before.are_workers_frozen and not is_due:
         return []
-    after.refreeze_at = now + _REFREEZE_SECONDS
+    after.refreeze_at = now if after.outcome.has_notice else now + _REFREEZE_SECONDS  # SIGCONT often follows SIGTERM.
     return [Freeze()]

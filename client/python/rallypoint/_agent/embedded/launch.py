@@ -20,9 +20,9 @@ import time
 
 from ... import node_name
 from ..._torch_versions import rendezvous_api
+from ..._worker.compat import Compat, read_compat
 from ...client import Client, Lease
 from ...errors import NotFound, RallypointError
-from ..compat import Compat, read_compat
 from ..membership import Message, log
 from .commands import command_hash
 from .launch_rule import SPREAD_SECONDS, Agent, Job, Scene, Step, SurvivorStep, next_step, survivor_step

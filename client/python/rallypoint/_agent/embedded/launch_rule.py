@@ -58,11 +58,15 @@ class Scene:
     def rivals(self) -> list[Agent]:
         """The agents of another launch on this host. Until one has had a seat, they may be parts of one job."""
         alike = 1 + sum(agent.command == self.command for agent in self.others)
+        # A job that has waited in vain for so long is no longer starting.
+        enough = (
+            self.max_nodes if self.job.is_new or self.job.seats else min(self.max_nodes, max(2, self.job.min_nodes))
+        )
         return [
             agent
             for agent in self.strangers
             if agent.is_here and agent.is_earlier and agent.command not in self.companions
-            if agent.is_survivor or agent.incarnation in self.job.seats or alike >= self.max_nodes
+            if agent.is_survivor or agent.incarnation in self.job.seats or alike >= enough
         ]
 
     @property
@@ -93,7 +97,7 @@ def next_step(scene: Scene, waited: float) -> Step:
     if not rivals and not scene.has_rival_elsewhere:
         is_in_doubt = not scene.is_known and not job.is_new and any(agent.incarnation for agent in scene.strangers)
         return Step.WAIT if is_in_doubt and is_early else Step.JOIN
-    if any(agent.is_survivor for agent in scene.strangers) and not rivals:
+    if any(agent.is_survivor for agent in scene.strangers) and not rivals and not job.is_running:
         return Step.JOIN  # A survivor gives way only in a round, which needs this agent.
     if scene.can_job_go_on:
         return Step.FAIL
