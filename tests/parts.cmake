@@ -120,6 +120,9 @@ rally_part(sim "* the simulations, and whether they find every planted bug" BACK
 short_simulations("" default ci)
 planted_bugs("" ci)
 long_simulations("" ci)
+set(agent_sim TARGETS rallypoint_cluster_sim COMMAND ${python} tests/sim/agents/run.py --cluster ${programs}/rallypoint_cluster_sim)
+rally_check(agent_sim ci 25 ${agent_sim} --seeds 1:150)
+rally_check(agent_sim_planted_bugs ci 10 ${agent_sim} --bugs all)
 
 rally_part(current-torch "+ the plug-in on a current PyTorch, which takes 5.4 GB; CI runs the main scenarios" TARGETS product NEEDS current-torch)
 rally_check(current-torch-main ci 150 PYTEST ${plug_in} -m current_torch)
