@@ -37,6 +37,7 @@ from ._agent.supervisor import Supervisor
 from ._agent.torch_adapter import Feature, TorchAgent, sorts_hosts_by_number
 from ._agent.torch_adapter import dialect as _dialect
 from ._torch_versions import rendezvous_api
+from ._worker.compat import read_compat
 from .conf import check as _conf
 from .conf import notes as _conf_notes
 
@@ -264,18 +265,27 @@ def create_handler(params: Any) -> RallypointRendezvousHandler:
             '--rdzv_id: name the job; under torchrun\'s default id "none" unrelated jobs would meet. With accelerate, '
             "set PET_RDZV_ID in the environment; in a PyTorchJob, set rdzvId in elasticPolicy"
         )
+    _warn_of_unknown_compat()
     endpoints = _native.endpoints_of(endpoints=params.endpoint or None)
     return _new_handler(params, endpoints, str(params.run_id), dict(params.config))
 
 
 def create_embedded_handler(params: Any) -> RallypointRendezvousHandler:
     """Starts a member if this is a host of the endpoint. Like c10d, it returns a handler when the endpoint serves."""
+    _warn_of_unknown_compat()
     cluster = EmbeddedCluster(params)
     try:
         return _new_handler(params, cluster.endpoints, cluster.settings.run, cluster.settings.conf, cluster)
     except BaseException:
         cluster.close()
         raise
+
+
+def _warn_of_unknown_compat() -> None:
+    try:
+        read_compat(is_strict=True)
+    except InvalidArgument as error:
+        log.warning("%s", error)
 
 
 def _new_handler(

@@ -51,6 +51,7 @@ ROWS = {
         JOIN,
     ),
     "a relaunch": (Scene("new", 2, [HERE], WAITING), CLOSE, CLOSE),
+    "a relaunch beside a job with another id": (Scene("new", 2, [HERE], WAITING, has_guests=True), FAIL, FAIL),
     "a relaunch on another host": (Scene("new", 2, [THERE, SIBLING_WITH_RIVAL], WAITING), WAIT, WAIT),
     "a whole relaunch before the first round": (Scene("new", 2, [HERE, SIBLING], STUCK), CLOSE, CLOSE),
     "an elastic relaunch before the first round": (Scene("new", 4, [HERE, SIBLING], STUCK), CLOSE, CLOSE),

@@ -8,7 +8,7 @@ keeper     chooses this agent's member, and starts it again if it ends
 member     the process of a member; folders has its temporary folder
 arrival    starts the keeper when no other launch is in the way, and waits until the members serve
 launch     keeps two launches apart; launch_rule decides, and commands has the hash that they compare
-presence   tells the hosts which agents still need them
+presence   tells the hosts which agents still need them; presence_keys reads that
 lost_hosts looks at the hosts when their members do not answer
 departure  decides how long a member outlasts its own node's work
 report     the lines at the job's end

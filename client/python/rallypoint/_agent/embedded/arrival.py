@@ -18,7 +18,7 @@ from .host_file import find_host
 from .hosts import MEMBER_PREFIX, Host
 from .keeper import Keeper
 from .launch import Launch, OtherLaunch
-from .presence import hosting_runs
+from .presence_keys import hosting_runs
 from .settings import Settings
 
 _CALL_SECONDS = 2.0

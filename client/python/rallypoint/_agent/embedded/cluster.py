@@ -19,7 +19,8 @@ from .arrival import Arrival
 from .commands import command_text
 from .departure import Departure, Stay
 from .lost_hosts import LostHosts
-from .presence import Presence, count_staying_hosts, hosting_runs
+from .presence import Presence
+from .presence_keys import count_staying_hosts, hosting_runs
 from .report import print_report
 from .settings import read_settings
 

@@ -10,7 +10,7 @@ from ...client import Client
 from ...errors import NotFound, RallypointError
 from ..membership import Message, log
 from .hosts import Host
-from .presence import count_agents
+from .presence_keys import count_agents
 
 _SIGNAL_SPREAD_SECONDS = 2.0  # The other nodes may get the same signal this much later.
 _SILENCE_SECONDS = 30.0  # Members that are reachable have elected a leader long before.

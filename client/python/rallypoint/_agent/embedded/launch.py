@@ -26,6 +26,7 @@ from ...errors import NotFound, RallypointError
 from ..membership import Message, log
 from .commands import command_hash
 from .launch_rule import SPREAD_SECONDS, Agent, Job, Scene, Step, SurvivorStep, next_step, survivor_step
+from .presence_keys import has_guests
 from .settings import Settings
 
 _LEASE_SECONDS = 20  # The key of a refused agent stays so long, and the rest of its launch fails too.
@@ -165,7 +166,8 @@ class Launch:
             job = job_of(self.client.call("/rallypoint.v1.Rendezvous/Describe", request, repeatable=True), time.time())
         except NotFound:
             job = Job(self._settings.min_nodes)
-        return Scene(self._own.command, self._settings.max_nodes, others, job, "" in known, frozenset(known - {""}))
+        scene = Scene(self._own.command, self._settings.max_nodes, others, job, "" in known, frozenset(known - {""}))
+        return dataclasses.replace(scene, has_guests=has_guests(self.client, self._settings.run))
 
     # ---- decisions ----
 
@@ -185,8 +187,9 @@ class Launch:
             self._admit(scene)
             return ""
         if step == Step.FAIL:
+            state = "serves another job, and waits" if scene.has_guests else "may still be saving"
             raise OtherLaunch(
-                f"job {run} at this endpoint {'still runs' if scene.can_job_go_on else 'may still be saving'} with "
+                f"job {run} at this endpoint {'still runs' if scene.can_job_go_on else state} with "
                 f"{_OTHER_COMMAND}, and has an agent on {'this host' if scene.rivals else 'a host of this launch'}; "
                 "stop that job or wait for its end, or give this one another port in --rdzv_endpoint. "
                 "If both commands belong to one job, set RALLYPOINT_COMPAT=0.4"
@@ -210,7 +213,7 @@ class Launch:
         for other in {agent.command for agent in strangers if agent.is_here and agent.is_earlier}:
             self.client.put(f"{self._prefix}known/{scene.command}/{other}", "")
             self.client.put(f"{self._prefix}known/{other}/{scene.command}", "")
-        if strangers:
+        if any(agent.incarnation not in scene.job.gone for agent in strangers):  # A key outlasts its agent.
             self._warn_of_difference()
 
     def _warn_of_difference(self) -> None:

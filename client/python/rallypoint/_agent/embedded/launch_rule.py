@@ -49,6 +49,7 @@ class Scene:
     job: Job
     is_known: bool = False  # The job has admitted this command before.
     companions: frozenset[str] = frozenset()  # the commands that have shared a host with it in this job
+    has_guests: bool = False  # A job with another id would lose its members with this one.
 
     @property
     def strangers(self) -> list[Agent]:
@@ -99,7 +100,7 @@ def next_step(scene: Scene, waited: float) -> Step:
         return Step.WAIT if is_in_doubt and is_early else Step.JOIN
     if any(agent.is_survivor for agent in scene.strangers) and not rivals and not job.is_running:
         return Step.JOIN  # A survivor gives way only in a round, which needs this agent.
-    if scene.can_job_go_on:
+    if scene.can_job_go_on or scene.has_guests:
         return Step.FAIL
     if job.has_workers:  # Most workers end within seconds.
         return Step.WAIT if is_early else Step.FAIL

@@ -14,29 +14,10 @@ from ... import txn
 from ...client import Client, Lease
 from ...errors import RallypointError
 from .launch import Launch
+from .presence_keys import HOSTS, agents_of
 
-_HOSTS = "rallypoint/embedded/hosts/"
 _LEASE_SECONDS = 20  # An agent that dies just before the job's end delays the hosts' exit by this time.
 _CHECK_SECONDS = 1.0
-
-
-def _agents_of(run: str) -> str:
-    return f"rallypoint/embedded/agents/{run}\0"
-
-
-def count_agents(client: Client, run: str) -> int:
-    return client.count(_agents_of(run), prefix=True)
-
-
-def count_staying_hosts(client: Client, run: str) -> int:
-    names = [item.key.decode().removeprefix(_HOSTS) for item in client.range(_HOSTS, prefix=True)]
-    return sum(client.exists(_agents_of(run) + name) for name in names)
-
-
-def hosting_runs(client: Client) -> frozenset[str]:
-    """As with c10d, jobs with different ids may share an endpoint."""
-    items = client.range(_HOSTS, prefix=True, serializable=True)
-    return frozenset(item.value.decode(errors="replace") for item in items)
 
 
 class Presence:
@@ -58,7 +39,7 @@ class Presence:
         self._launch.close()
         with self._lock, contextlib.suppress(RallypointError):
             self._has_left = True
-            keys = _agents_of(self._run) + self._name, self._launch.key
+            keys = agents_of(self._run) + self._name, self._launch.key
             self._client.txn(txn.Txn().then(*map(txn.delete, keys)))
 
     def close(self) -> None:
@@ -73,7 +54,7 @@ class Presence:
         with self._lock, contextlib.suppress(RallypointError):
             if self._lease is None or self._lease.lost:
                 self._lease, self._written = self._client.lease(_LEASE_SECONDS), set()
-            wanted = {_agents_of(self._run): not self._has_left, _HOSTS: self._is_host()}
+            wanted = {agents_of(self._run): not self._has_left, HOSTS: self._is_host()}
             for prefix in {prefix for prefix in wanted if wanted[prefix]} - self._written:
                 self._client.put(prefix + self._name, self._run, self._lease)
                 self._written.add(prefix)
