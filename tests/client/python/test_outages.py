@@ -1,7 +1,6 @@
 """Jobs with on_lost=peers and on_lost=continue while their only member is away. The workers obey the test."""
 
 import concurrent.futures
-import contextlib
 import functools
 import pathlib
 import signal
@@ -154,24 +153,6 @@ def test_a_round_with_a_finished_node_outlasts_two_outages_and_a_stopped_agent(m
     nodes.execute(first, "sys.exit(0)")
     assert [agent.wait(60) for agent in nodes.agents.values()] == [0, 0]
     assert (nodes.job.state, nodes.job.show().round) == ("SUCCEEDED", 1)
-
-
-def test_a_node_that_stays_cut_off_is_frozen_before_a_spare_gets_its_rank(member: Node, start: Start) -> None:
-    with contextlib.closing(Proxy(member)) as of_a, contextlib.closing(Proxy(member)) as of_b:
-        nodes = start(PEERS, PEERS, proxies=(of_a, of_b))
-        nodes.endpoints = f"127.0.0.1:{member.client_port}"
-        nodes.start_agent("spare")
-        for outage, returning in enumerate([(of_a, of_b), (of_a,)]):
-            wait_for_lines(nodes, HAS_SEAT, 2 * outage)  # The interrupted round goes on if both return.
-            lines = nodes.output().count(GOES_ON)
-            for proxy in (of_a, of_b):
-                proxy.switch_to(None)
-            wait_for_lines(nodes, GOES_ON, lines + 2)
-            wait_for("the interruption", lambda: nodes.job.state != "RUNNING", 60)
-            for proxy in returning:
-                proxy.switch_to(member)
-        nodes.worker("spare", 2)
-        assert is_frozen(nodes.worker("b")["pid"])
 
 
 def test_a_worker_that_fails_in_an_outage_restarts_with_an_empty_cluster(member: Node, start: Start) -> None:

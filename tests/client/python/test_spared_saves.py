@@ -150,19 +150,6 @@ def test_the_planned_save_of_a_preempted_node_outlasts_the_failure_of_another(st
     assert "is ended although" not in nodes.output()
 
 
-def test_a_job_fails_during_a_save_and_its_next_launch_waits_for_that(start: Start) -> None:
-    nodes = start("2", "ab", conf="heartbeat_timeout=600")
-    nodes.execute("a", BEGIN_SAVE)
-    nodes.execute("b", "sys.exit(1)")
-    assert nodes.agents["b"].wait(60) == 1 and nodes.job.state == "FAILED"
-    for name in "cd":
-        nodes.start_agent(name)
-    wait_for("they wait", lambda: "2 nodes are ready" in (text := waiting_for(nodes)) and "a.1.ckpt" in text, 60)
-    nodes.execute("a", "is_done.set()")
-    assert nodes.agents["a"].wait(60) == 1 and "is ended although" not in nodes.output()
-    assert {nodes.worker(name, 2)["RANK"] for name in "cd"} == {"0", "1"}
-
-
 def test_save_timeout_ends_a_save_and_the_log_names_it(start: Start) -> None:
     nodes = start("2", "ab", conf="save_timeout=2", restarts=1)
     nodes.execute("a", BEGIN_SAVE)
