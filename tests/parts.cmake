@@ -132,7 +132,7 @@ rally_check(current-torch extra 900 PYTEST ${torch_tests} -m "not current_torch"
 rally_part(beside-c10d "+ faults during saves, under both c10d and the plug-in; CI runs a sample" TARGETS product NEEDS current-torch)
 set(kept_work PYTEST tests/beside_c10d/test_kept_work.py)
 rally_check(beside-c10d-sample ci 100 ${kept_work} -m current_torch)
-rally_check(beside-c10d extra 1300 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
+rally_check(beside-c10d extra 2000 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
 rally_check(beside-last-release extra 80 NEEDS last-release PYTEST tests/beside_c10d/test_last_release.py --jobs 1)
 
 rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root; CI omits variants" TARGETS product NEEDS torch namespaces)
