@@ -13,8 +13,8 @@
 // called off, the move happens without one.
 //
 // An agent assumes the save of a worker that does not call saved(), when its writers seem to be done. If
-// it was told that the workers go on, a thread that is only quiet counts as done too. No move may rely on such
-// a save, so a second one begins.
+// it was told that the workers go on, a thread that is only quiet counts as done too. No move may rely on
+// such a save, so a second one begins.
 #include "rendezvous/run/run_saves.h"
 
 #include <algorithm>
