@@ -5,17 +5,10 @@ import pathlib
 
 import pytest
 from cluster import find_binary, wait_for
-from lan_job import LanJob
+from lan_job import SAVE_UNTIL_TOLD, LanJob
 
 TWO = "--nnodes=2", "--rdzv_endpoint=a"
 OLD, NEW = ("worker.py", "--token=old-secret"), ("worker.py", "--token=new-secret")
-SAVE_UNTIL_TOLD = """
-with open("checkpoint.pt", "wb", buffering=0) as file:
-    while not os.path.exists("enough"):
-        file.write(bytes(1000))
-        time.sleep(0.1)
-pathlib.Path("saved").touch()
-"""
 
 
 def stop(job: LanJob, name: str) -> None:

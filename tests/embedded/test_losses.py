@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from cluster import find_binary, wait_for
-from lan_job import LanJob
+from lan_job import SAVE_UNTIL_TOLD, LanJob
 from training import EXAMPLE, PYTHON
 from wheels import build_wheel
 
@@ -19,13 +19,6 @@ def save(*_):
             file.write(bytes(1000))
             time.sleep(0.1)
     pathlib.Path("saved").touch()
-"""
-SAVE_UNTIL_TOLD = """
-with open("checkpoint.pt", "wb", buffering=0) as file:
-    while not os.path.exists("enough"):
-        file.write(bytes(1000))
-        time.sleep(0.1)
-pathlib.Path("saved").touch()
 """
 
 

@@ -29,6 +29,13 @@ while not os.path.exists("finish"):
         exec(text)
     time.sleep(0.05)
 """
+SAVE_UNTIL_TOLD = """
+with open("checkpoint.pt", "wb", buffering=0) as file:
+    while not os.path.exists("enough"):
+        file.write(bytes(1000))
+        time.sleep(0.1)
+pathlib.Path("saved").touch()
+"""
 
 
 class LanJob:

@@ -27,6 +27,7 @@ from ._agent.credentials import agent_security
 from ._agent.embedded.cluster import EmbeddedCluster
 from ._agent.failures import describe_exit, shortened
 from ._agent.join_errors import print_without_traceback
+from ._agent.leaving import Leaving
 from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
 from ._agent.rank_order import topology_labels, warn_if_unlike_c10d
@@ -100,7 +101,7 @@ class RallypointRendezvousHandler:
             settings["max_rounds_without_step"] = rounds_max
         self._options, self._embedded = options, _embedded
         self._membership = Membership(endpoints, settings, security, options, _embedded is not None)
-        self._agent = self._membership.agent
+        self._agent, self._leaving = self._membership.agent, Leaving(self._membership)
         self._setup = RoundSetup(
             self._membership,
             options.get("store") == "local",
@@ -127,7 +128,7 @@ class RallypointRendezvousHandler:
         )
         if self._torch_agent.has(Feature.SUPERVISION):
             on_left = self._embedded.close if self._embedded else lambda _: None
-            self._supervisor = Supervisor(self._torch_agent, membership, self._setup, options, on_left)
+            self._supervisor = Supervisor(self._torch_agent, membership, self._leaving, self._setup, options, on_left)
         if warning := shell_warning():
             log.warning("run %s: %s", membership.run, warning)
 
@@ -183,7 +184,7 @@ class RallypointRendezvousHandler:
         return self._membership.is_closed
 
     def set_closed(self) -> None:
-        self._membership.close_run("closed by an agent")
+        self._leaving.close_run("closed by an agent")
 
     def num_nodes_waiting(self) -> int:
         """If the result is above 0, the agent stops its workers and calls next_rendezvous(). That costs no restart."""
@@ -208,7 +209,7 @@ class RallypointRendezvousHandler:
     def _close(self) -> None:
         try:
             for decision in self._membership.core.post(self._describe_end(sys.exc_info()[1])):
-                self._membership.execute(decision)
+                self._leaving.execute(decision)
         except RallypointError as error:
             log.warning("run %s: %s", self._membership.run, error)
         self._membership.stop()
@@ -239,7 +240,7 @@ class RallypointRendezvousHandler:
         if os.getpid() != self._pid:
             return
         if self._phase != Phase.NEW:
-            self._membership.leave_after_signal()
+            self._leaving.leave_after_signal()
         if self._embedded is not None:
             self._embedded.close(signal.SIGTERM)
 

@@ -1,4 +1,4 @@
-"""The calls and waits of _agent/membership.py, outages.py and attendance.py, under the same names."""
+"""The calls and waits of _agent/membership.py, leaving.py, outages.py and attendance.py, under the same names."""
 
 from __future__ import annotations
 

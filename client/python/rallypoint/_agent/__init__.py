@@ -3,7 +3,8 @@
 core           decides, without I/O; driver gives it the events of all threads, and executes its effects
 supervisor     turns the steps of torch's agent into events, and finds out what a failure costs
 torch_adapter  has all private names of PyTorch, and checks them at the start
-membership     joins the run, receives its news and leaves it; join_notices and join_errors tell the user
+membership     joins the run and receives its news; join_notices and join_errors tell the user
+leaving        tells the cluster that this node has finished or leaves, or closes the run
 embedded       runs the members of the backend rallypoint-embedded
 outages        has the waits of on_lost=peers and on_lost=continue; attendance carries the roll calls
 round_ends     finds out why a round has ended, and which node that costs a restart

@@ -1,4 +1,4 @@
-"""One node's membership in a run: the calls with which it joins, hears of its round, and leaves. core/ decides.
+"""One node's membership in a run: the calls with which it joins and hears of its round. core/ decides.
 
 A background thread receives the news. All waits raise torch's rendezvous errors.
 """
@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import threading
 import time
 from collections.abc import Callable
 from typing import Any
 
 from .. import _native
-from .._reports import is_outage
 from .._torch_versions import rendezvous_api
 from .._visible import visible
 from .._worker.compat import Compat, read_compat
@@ -29,7 +27,7 @@ from ..errors import (
 from ..jobs import FINAL
 from ..security import Security
 from .core import effects, events
-from .core.step import END_SECONDS, State
+from .core.step import State
 from .core.values import SAVE_SECONDS, UNIMPLEMENTED, JobEnd, Round, Settings
 from .driver import Driver, log, start_thread
 from .join_errors import access_error, end_error, refusal_error, silence_error
@@ -37,7 +35,7 @@ from .join_notices import JoinNotices
 from .node_check import NodeCheck
 from .node_facts import node_facts
 from .outages import Outages
-from .round_ends import costs_restart, has_caused_end, names_in, previous_from_history
+from .round_ends import costs_restart, has_caused_end, previous_from_history
 from .slurm import is_task_of_step
 
 __all__ = ["Membership", "Message", "Round", "log"]
@@ -45,11 +43,6 @@ __all__ = ["Membership", "Message", "Round", "log"]
 Message = dict[str, Any]  # a protobuf message as JSON
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
 _CHECK_POLL_SECONDS = _RETURN_POLL_SECONDS = 0.25
-_FINISH_TRY_SECONDS = 5.0
-_FINISH_WAITS = (
-    "run %s: the workers have finished, but the cluster does not answer; this agent tries for up to %.0f s, so that "
-    "other nodes are not restarted (with on_lost=peers, it would exit when all have finished)"
-)
 
 
 def _core_settings(settings: Message, options: Message, embedded_hosts: str) -> Settings:
@@ -99,8 +92,6 @@ class Membership:
         self._do_spares_wait = self.settings.watches_outages and not is_embedded
         self._outwaits_outage = False  # This node is a spare of a job that may train without the cluster.
         self._created_at = time.time()
-        self._leave_sent = threading.Event()
-        self._leave_lock = threading.Lock()
         self._listener = start_thread("news", self._listen)
 
     # ---- the state ----
@@ -397,108 +388,6 @@ class Membership:
         """Waits for the final cause of the round's end. This node's workers must have ended."""
         self._check.start()  # The other nodes run their checks before they rejoin.
         return has_caused_end(self, self.round.number)
-
-    # ---- leaving ----
-
-    def _is_alone(self) -> bool:
-        answer = self.call("Rendezvous/Describe", self._brief())
-        names = names_in(answer, "WAITING", "SEATED", "SPARE", "DONE")
-        return int(answer.get("nodes_present", len(names))) == len(names & {self.name})
-
-    def finish(self, seconds: float, unless_notice: bool) -> bool:
-        """Reports that the workers have ended well. Returns False if they must run again, because a node of the round
-        was told to stop: scripts then save and exit with 0 on all nodes. A finished node still receives the news.
-        """
-        with self._leave_lock:
-            try:
-                self.core.post(events.Finishing())
-                if self.state.outcome.is_finishing:
-                    answer = self._send_leave(
-                        "its workers have ended", seconds, finished=True, unless_notice=unless_notice
-                    )
-                    node = answer.get("run", {}).get("leaving_node", "")
-                    self.core.post(events.FinishAnswered(unless_notice, bool(answer), node))
-                    if self.has_left:
-                        self._leave_sent.set()
-                return self.has_left
-            finally:
-                self.core.post(events.FinishAbandoned())
-
-    def execute(self, decision: effects.Decision) -> None:
-        """Tells the cluster how this node's part has ended."""
-        if isinstance(decision, effects.Finish):
-            self.finish(30.0, unless_notice=False)
-        elif isinstance(decision, effects.CloseRun):
-            self.close_run(decision.cause)
-        elif isinstance(decision, effects.Leave):
-            if decision.cause_if_alone and self._is_alone():
-                self.close_run(decision.cause_if_alone)
-            else:
-                self.leave(decision.reason, decision.seconds)
-
-    def leave(self, reason: str, seconds: float) -> None:
-        """Leaves the run, once."""
-        if self._leave_lock.acquire(timeout=seconds):  # The process must not end before another thread's call.
-            self._leave_lock.release()
-        if not self.core.post(events.Leaving()):
-            self._leave_sent.wait(seconds)
-            self.outages.close()  # A finished agent still attends roll calls.
-            return
-        try:
-            self.stop()  # A join that is sent again would undo the leave.
-            self._send_leave(reason, seconds)
-        finally:
-            self._leave_sent.set()
-
-    def _send_leave(self, reason: str, seconds: float, **fields: bool) -> Message:
-        request = {"run": self.run, "node": self.name, "incarnation": self.incarnation, "reason": reason, **fields}
-        request["stopped_first"] = self.state.workers.stopped_first
-        try:
-            if fields.get("finished") and self.settings.watches_outages:
-                return self._send_finish(request, seconds)
-            return self.call("Rendezvous/Leave", request, seconds, key=True)
-        except (NotFound, FailedPrecondition):  # The run no longer has this node.
-            pass
-        except RallypointError as error:
-            log.warning("run %s: the cluster was not told that this node leaves: %s", self.run, error)
-        return {}
-
-    def _send_finish(self, request: Message, seconds: float) -> Message:
-        """Tries until the job may end without the cluster. The time does not count while the other nodes train."""
-        if not self.settings.is_fenced:  # A short join_timeout lets a finished agent give up earlier.
-            seconds = min(seconds, max(self.join_seconds, END_SECONDS))
-        key, deadline = secrets.token_hex(16), time.monotonic() + seconds
-        is_wait_explained = self.settings.is_fenced
-        while time.monotonic() < deadline and not self.has_left:
-            if request["unless_notice"] and self.state.has_heard_notice:
-                return {}
-            try:
-                if not self.state.fence.is_suspended:  # A leave would keep an interrupted round from going on.
-                    return self.call("Rendezvous/Leave", request, _FINISH_TRY_SECONDS, key)
-            except RallypointError as error:
-                if not is_outage(error):
-                    raise
-            if self.outages.may_end():
-                break
-            if not is_wait_explained:
-                is_wait_explained = True
-                log.warning(_FINISH_WAITS, self.run, seconds)
-            time.sleep(_RETURN_POLL_SECONDS)
-            if self.outages.has_lease():
-                deadline = time.monotonic() + seconds
-        if self.outages.may_end() or not self.settings.is_fenced:
-            self.core.post(events.EndRound(self.round, "the workers have finished during an outage"))
-        raise Unavailable("its workers have finished during an outage, so the cluster will count it as lost")
-
-    def leave_after_signal(self) -> None:
-        self.execute(self.state.outcome.leave_after_signal)
-
-    def close_run(self, reason: str) -> None:
-        self.outages.end_round()
-        try:
-            self.agent.do("close", reason=reason, succeeded=False)
-        except RallypointError as error:
-            log.warning("run %s: the cluster was not told that the job has ended: %s", self.run, error)
 
     def stop(self) -> None:
         """Ends the session without telling the cluster."""

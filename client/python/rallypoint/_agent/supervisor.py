@@ -33,6 +33,7 @@ from .ending import Ending, Limits
 from .failures import Failures
 from .hangs import Diagnosis
 from .hooks import WorkerHooks
+from .leaving import Leaving
 from .log_folders import LogFolders
 from .membership import Membership, Round, log
 from .processes import WorkerProcesses, descendants
@@ -54,13 +55,14 @@ class Supervisor:
         self,
         agent: TorchAgent,
         membership: Membership,
+        leaving: Leaving,
         setup: RoundSetup,
         options: dict[str, Any],
         on_left_after_signal: Callable[[int], None],
     ) -> None:
         """`options` are the checked keys of --rdzv_conf."""
         self._agent, self._membership, self._setup, self._core = agent, membership, setup, membership.core
-        self._on_left_after_signal = on_left_after_signal
+        self._leaving, self._on_left_after_signal = leaving, on_left_after_signal
         self._next_round: Round | None = None  # was joined after a failure, before torch asked for it
         self._max_restarts: int = agent.group.spec.max_restarts
         times = membership.settings.save_seconds, agent.shutdown_seconds, agent.has_shutdown_timeout()
@@ -208,7 +210,7 @@ class Supervisor:
         self._report_last_steps()
         if self._saves.must_rerun():
             return False
-        return self._needs_torch_barrier() or self._membership.finish(_FINISH_SECONDS, self._membership.settings.reruns)
+        return self._needs_torch_barrier() or self._leaving.finish(_FINISH_SECONDS, self._membership.settings.reruns)
 
     def _poll(self, original: Method, group: Any) -> Any:
         """Polls like torch, but a worker that has raised may end by itself before the others are stopped."""
@@ -252,7 +254,7 @@ class Supervisor:
             return healthy_result()
         has_restarts = bool(self._agent.restarts_left)
         if result.state.name == "UNHEALTHY" and not has_restarts:
-            membership.leave("its workers are unhealthy", 30.0)
+            self._leaving.leave("its workers are unhealthy", 30.0)
         if result.state.name != "FAILED":
             return result
         if not any(worker.is_alive() for worker in self._workers):
@@ -353,7 +355,7 @@ class Supervisor:
     def _leave_after_signal(self, number: int) -> None:
         with ignoring_repeats(number):
             if self._core.state.workers.phase != Phase.NEW:
-                self._membership.leave_after_signal()
+                self._leaving.leave_after_signal()
             self._on_left_after_signal(number)
 
     def _exit_barrier(self, original: Method) -> None:
@@ -364,7 +366,7 @@ class Supervisor:
         if self._setup.has_older_agents:
             original()  # They wait there.
         self._agent.enter_exit_barrier()
-        membership.finish(max(seconds, 30.0), unless_notice=False)
+        self._leaving.finish(max(seconds, 30.0), unless_notice=False)
         self._core.post(events.WaitsAtExit(self._setup.serves_others and membership.round.nodes > 1))
         if self._wait_for_others(deadline) or not (self._setup.serves_others or membership.outages.has_roll_calls):
             return
