@@ -53,7 +53,8 @@ class SystemTimers final : public Timers {
 }  // namespace
 
 Timers& system_timers() {
-  static SystemTimers timers;
+  // It is never destroyed, because the thread of a client that was not closed runs on during exit().
+  static auto& timers = *new SystemTimers();
   return timers;
 }
 
