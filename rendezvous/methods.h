@@ -56,6 +56,7 @@ enum class rallypoint::service::Kind : uint32_t {
   kInquiry = 312,
   kEvidence = 313,
   kCountSteps = 314,
+  kSample = 315,
   kJobSummaries = 350,
   kJobDetail = 351,
   kJobRounds = 352,
@@ -120,6 +121,8 @@ Status validate(const v1::BarrierRequest& request);
 // job/evidence.cc
 Status validate(const v1::InquiryRequest& request);
 Status validate(const v1::EvidenceRequest& request);
+// job/job_samples.cc
+Status validate(const v1::SampleRequest& request);
 // lighthouse/lighthouse_request.cc
 Status validate(const v1::QuorumRequest& request);
 Status validate(const v1::HeartbeatRequest& request);
@@ -219,6 +222,9 @@ inline constexpr std::tuple kMethods{
     write_row<v1::EvidenceRequest, v1::EvidenceResponse>(
         Kind::kEvidence, "/rallypoint.v1.Jobs/Evidence", "/jobs/evidence", Handler::kJobs,
         Rights::kWriteRun, Logged::kIfNeeded, Answered::kAtOnce, since::kVerdicts, Demand::kHistory, Kept::kFlat),
+    write_row<v1::SampleRequest, v1::SampleResponse>(
+        Kind::kSample, "/rallypoint.v1.Jobs/Sample", "/jobs/sample", Handler::kJobs,
+        Rights::kWriteRun, Logged::kIfNeeded, Answered::kAtOnce, since::kSlowRanks, Demand::kHistory, Kept::kFlat),
     read_row<v1::ListJobsRequest, v1::ListJobsResponse>(
         Kind::kListJobs, "/rallypoint.v1.Jobs/List", "/jobs/list", Handler::kJobs,
         Rights::kReadableRuns, Answered::kListing),

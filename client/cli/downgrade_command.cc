@@ -35,7 +35,8 @@ struct DowngradeLoss {
   ClusterVersion since;
   const char* text;
 };
-constexpr std::array<DowngradeLoss, 10> kDowngradeLosses{{
+constexpr std::array<DowngradeLoss, 11> kDowngradeLosses{{
+    {since::kSlowRanks, "the slow nodes that were found in the rounds of jobs"},
     {since::kCompatRuns, "the marks that members with --compat=0.2 have set on runs"},
     {since::kPlannedMoves,
      "the drains of nodes, which then get seats again, and planned saves that have begun"},

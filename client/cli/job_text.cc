@@ -236,6 +236,8 @@ Words summary_lines(const v1::JobDetailResponse& detail, Compat compat) {
       page.back() += fmt::format("; round {} ended: {}", last.round(), shown(with_culprit(last.cause(), last.culprit()), 400, compat));
   }
   if (!detail.differences().empty()) page.push_back("differences: " + shown(detail.differences(), kSentenceWidth, compat));
+  if (const v1::SlowRank& slow = job.slow_rank(); job.why().find(slow.text()) == std::string::npos)
+    page.push_back((slow.slows_job() ? "slow node: " : "waiting: ") + shown(slow.text(), kSentenceWidth, compat));
   if (std::string reason = reason_line(job, compat); !reason.empty()) page.push_back(std::move(reason));
   return page;
 }

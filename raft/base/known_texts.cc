@@ -222,4 +222,8 @@ bool is_leave_after_signal(std::string_view reason) {
   return reason == "its agent was stopped";
 }
 
+bool has_left_after_signal(std::string_view cause) {
+  return cause.find(" left: its agent was stopped") != std::string_view::npos;
+}
+
 }  // namespace rallypoint::known_texts

@@ -65,4 +65,8 @@ std::string_view worker_error_in(std::string_view cause, const std::string& repo
 /// Plug-ins that do not know LeaveRequest.stopped_first give this reason after a signal.
 bool is_leave_after_signal(std::string_view reason);
 
+/// Whether the cause of a round's end is an agent that got a signal, and not one that had an error of its
+/// own.
+bool has_left_after_signal(std::string_view cause);
+
 }  // namespace rallypoint::known_texts

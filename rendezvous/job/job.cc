@@ -56,7 +56,7 @@ std::string Job::param_key(std::string_view job, std::string_view name) { return
 std::string Job::barrier_key(std::string_view job, std::string_view name) { return JobBarriers::row_key(job, name); }
 
 Job::Job(v1::Job row, World& world) : row_(std::move(row)), world_(world), barriers_(row_.id(), world.rows), rounds_(row_, world.rows, world.version),
-      diagnosis_(row_, world.rows, world.touched), counts_(row_, world.rows) {
+      diagnosis_(row_, world.rows, world.touched), counts_(row_, world.rows), samples_(row_, world.rows, world.touched) {
   if (row_.keep_ms() == 0) row_.set_keep_ms(kKeepDefaultMs);
 }
 
@@ -386,7 +386,10 @@ std::optional<Job::Hang> Job::expire(const Moment& moment) {
   barriers_.expire(moment, *world_.touched);
   if (const int64_t ends = checkpoint_deadline(); ends != 0 && ends <= moment.now.us)
     become(row_.degraded() ? v1::JOB_DEGRADED : v1::JOB_RUNNING, "the checkpoint took longer than was said", {}, moment);
-  if (const Run* run = diagnosed_run()) return follow_inquiry(*run, moment);
+  if (const Run* run = diagnosed_run()) {
+    follow_samples(*run, moment);
+    return follow_inquiry(*run, moment);
+  }
   const auto is_hang_due = [&] { return hang_deadline() != 0 && hang_deadline() <= moment.now.us; };
   if (!is_hang_due()) return std::nullopt;
   // One pass here covers all nodes that have finished; a pass for each of them would take quadratic time.
@@ -410,7 +413,8 @@ bool Job::must_be_kept() const {
 int64_t Job::next_deadline() const {
   int64_t next = forget_deadline();
   const Run* run = diagnosed_run();
-  for (const int64_t at : {run != nullptr ? inquiry_deadline(*run) : hang_deadline(), checkpoint_deadline(), barriers_.next_deadline()})
+  for (const int64_t at : {run != nullptr ? earliest_set({inquiry_deadline(*run), samples_.next_deadline()}) : hang_deadline(), checkpoint_deadline(),
+                           barriers_.next_deadline()})
     if (at != 0 && (next == 0 || at < next)) next = at;
   return next;
 }
@@ -418,8 +422,13 @@ int64_t Job::next_deadline() const {
 /// Barriers are the attempt's. What its workers said last is kept: it is what people look for afterwards.
 void Job::end_attempt() {
   if (row_.interrupted_attempt() == 0) barriers_.clear(*world_.touched);
+  samples_.clear();
   const Run* ended = run();
-  diagnosis_.end_attempt(/*keep=*/ended != nullptr && (ended->row().ended_hung() || !ended->row().ended_reporter().empty()));
+  const bool has_failed = ended != nullptr && (ended->row().ended_hung() || !ended->row().ended_reporter().empty());
+  // A time limit or a person ends most hangs, and the stacks are read afterwards.
+  const bool was_stopped = world_.version >= since::kStoppedHangs && ended != nullptr &&
+                           (is_final(row_.state()) || ended->row().state() == v1::CLOSED || ended->row().ended_kind() == v1::RoundEnd::NODE_LEFT);
+  diagnosis_.end_attempt(/*keep=*/has_failed || was_stopped);
 }
 
 /// Those of the present attempt, as after a restart: workers that reported while none was under way count again when none is.
@@ -515,13 +524,17 @@ void Job::load(v1::Worker worker) {
 bool Job::load_party(const std::string& barrier, const std::string& party) { return barriers_.load_party(barrier, party); }
 bool Job::load(v1::BarrierState row) { return barriers_.load(std::move(row)); }
 bool Job::loaded() {
-  if (!barriers_.finish_load(world_.version) || !diagnosis_.finish_load(run())) return false;
+  if (!barriers_.finish_load(world_.version) || !diagnosis_.finish_load(run()) || !samples_.fits(run())) return false;
   if (is_final(row_.state())) measure_workers();
   remember_steps();
   rounds_.finish_load(run());
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
+  if (world_.version < since::kSlowRanks) {
+    samples_.clear();
+    rounds_.drop_slow_ranks();
+  }
   if (world_.version < since::kInterruptions && row_.interrupted_attempt() != 0) {
     Touched unused;
     barriers_.clear(unused);

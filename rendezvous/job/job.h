@@ -25,6 +25,7 @@
 #include "rendezvous/job/job_counts.h"
 #include "rendezvous/job/job_diagnosis.h"
 #include "rendezvous/job/job_rounds.h"
+#include "rendezvous/job/job_samples.h"
 #include "rendezvous/job/listing.h"
 #include "rendezvous/part.h"
 #include "rendezvous/job/progress.h"
@@ -90,6 +91,7 @@ class Job {
   Result<v1::ParamResponse> apply(const v1::SetParamRequest& request, const Moment& moment);
   Result<v1::ReportResponse> apply(const v1::ReportRequest& request, const Moment& moment);
   Result<v1::CountStepsResponse> apply(const v1::CountStepsRequest& request, const Moment& moment);
+  Result<v1::SampleResponse> apply(const v1::SampleRequest& request, const Moment& moment);
   /// OK = the party has arrived; ask_barrier() tells whether all have.
   Status arrive(const v1::BarrierRequest& request, const Moment& moment);
   /// A worker that has stopped making steps. It counts as a failure of its node (v1.Rendezvous/Fail).
@@ -131,6 +133,8 @@ class Job {
   [[nodiscard]] const std::vector<v1::Diagnosis>& diagnoses() const { return diagnosis_.kept(); }
   /// Null unless a hang is suspected now.
   [[nodiscard]] const v1::Diagnosis* suspicion() const;
+  /// True if no slow rank can be found in this attempt, because NCCL's timing is off.
+  [[nodiscard]] bool lacks_durations() const { return samples_.lacks_durations(); }
   [[nodiscard]] const auto& params_by_name() const { return params_; }
   /// The last report of each rank, also from earlier attempts.
   [[nodiscard]] const auto& workers_by_rank() const { return workers_; }
@@ -160,6 +164,7 @@ class Job {
   [[nodiscard]] Answer ask_barrier(const v1::BarrierRequest& request) const;
   [[nodiscard]] Answer ask_inquiry(const v1::InquiryRequest& request) const;
   [[nodiscard]] Answer ask_evidence(const v1::EvidenceRequest& request) const;
+  [[nodiscard]] Answer ask_sample(const v1::SampleRequest& request) const;
   /// Of all its rows (rendezvous/counted_bytes.h); 0 unless it has ended. O(parameters + barriers).
   [[nodiscard]] uint64_t ended_bytes() const;
   /// FailedPrecondition unless workers of that attempt may still speak.
@@ -180,6 +185,8 @@ class Job {
   void load(uint32_t seat, v1::NodeEvidence evidence) { diagnosis_.load(seat, std::move(evidence)); }
   void load(v1::Diagnosis diagnosis) { diagnosis_.load(std::move(diagnosis)); }
   void load(v1::CountedSteps counts) { counts_.load(std::move(counts)); }
+  void load(v1::SampleState state) { samples_.load(std::move(state)); }
+  void load(uint32_t seat, v1::NodeTimes times) { samples_.load(seat, std::move(times)); }
   /// After all rows are loaded: whether they fit together.
   [[nodiscard]] bool loaded();
   /// Clears the fields that the cluster version in force does not have.
@@ -232,6 +239,9 @@ class Job {
   std::optional<Hang> follow_inquiry(const Run& run, const Moment& moment);
   [[nodiscard]] StepEvidence step_evidence(const Run& run, const Moment& moment) const;
   std::optional<Hang> conclude_inquiry(const Run& run, bool is_overdue, const Moment& moment);
+  // job_samples.cc
+  [[nodiscard]] Result<bool> is_news(const v1::SampleRequest& request) const;
+  void follow_samples(const Run& run, const Moment& moment);
 
   v1::Job row_;
   World& world_;
@@ -247,6 +257,7 @@ class Job {
   JobRounds rounds_;
   JobDiagnosis diagnosis_;
   JobCounts counts_;
+  JobSamples samples_;
   // These serve answers only.
   Progress::Steps earlier_steps_;  ///< of earlier_attempt_
   uint64_t earlier_attempt_ = 0;   ///< the newest in workers_ when the present attempt began

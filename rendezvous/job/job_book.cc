@@ -262,7 +262,8 @@ Answer JobBook::ask(Kind kind, std::string_view bytes) const {
       [](const Job& job, const v1::WorkersRequest&) { return Answer::done(job.workers().take()); },
       [](const Job& job, const v1::BarrierRequest& request) { return job.ask_barrier(request); },
       [](const Job& job, const v1::InquiryRequest& request) { return job.ask_inquiry(request); },
-      [](const Job& job, const v1::EvidenceRequest& request) { return job.ask_evidence(request); }};
+      [](const Job& job, const v1::EvidenceRequest& request) { return job.ask_evidence(request); },
+      [](const Job& job, const v1::SampleRequest& request) { return job.ask_sample(request); }};
   const Overloads read{
       [&](auto, const v1::ListJobsRequest& request) { return list(request, [](std::string_view) { return true; }); },
       [&](auto, const v1::WaitJobRequest& request) { return wait(request); },
@@ -466,6 +467,13 @@ Status JobBook::read_rows(const storage::EngineView& view) {
     v1::NodeEvidence row;
     if (rest.size() != 8 || !parse(row, value)) return false;
     it->second.job->load(static_cast<uint32_t>(big_endian_at<uint64_t>(rest)), std::move(row));
+    return true;
+  }));
+  RALLY_RETURN_IF_ERROR(scan("js", [&](auto it, auto, std::string_view value) { return of(v1::SampleState(), *it->second.job, value); }));
+  RALLY_RETURN_IF_ERROR(scan("jt", [&](auto it, auto, std::string_view value) {
+    v1::NodeTimes row;
+    if (rest.size() != 4 || !parse(row, value)) return false;
+    it->second.job->load(big_endian_at<uint32_t>(rest), std::move(row));
     return true;
   }));
   if (!damage.empty()) return Status::data_loss(damage);

@@ -14,7 +14,9 @@
 //   "jv" job 0 group rank:u64  v1.NodeEvidence for the open inquiry
 //   "jd" job 0 round:u64       v1.Diagnosis
 //   "jc" job 0                 v1.CountedSteps; since cluster version 6
-// Calls wait for the rows of jobs, parameters, barriers and inquiries.
+//   "js" job 0                 v1.SampleState of the running attempt; since cluster version 8, like the next
+//   "jt" job 0 group rank:u32  v1.NodeTimes for the sample that is being collected
+// Calls wait for the rows of jobs, parameters, barriers, inquiries and samples.
 //
 // An ended job is forgotten after keep_ms, or earlier, oldest first, when there are more than Limits::ended_max. From cluster
 // version 5 on the oldest also go while ended jobs and closed runs exceed Limits::ended_bytes_max, and queued jobs expire. An older

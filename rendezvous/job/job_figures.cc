@@ -174,6 +174,8 @@ JobFigures measure_job(const Job& job, Instant now, Compat compat) {
     find_crash_loop(job, *round, figures);
     measure_rates(*round, figures);
     measure_account(*round, figures);
+    // Programs for earlier releases know neither the trouble nor the remark.
+    if (round->has_slow_rank() && compat > Compat::k0_4) figures.slow_round = round;
   } else if (has_begun && job.row().round() != 0) {
     figures.restarts = static_cast<uint32_t>(job.row().round() - 1);
   }

@@ -26,6 +26,8 @@ struct JobFigures {
   std::optional<uint32_t> troubled_rank;
   /// The node that the verdict on a suspected hang names; may be empty.
   std::string suspected_node;
+  /// The round whose slow rank describes the job; null if there is none. It is valid until the job changes.
+  const v1::RoundRecord* slow_round = nullptr;
 
   /// The rounds that have failed in a row. This and the next two are 0 unless the job is in a crash loop.
   uint32_t loop_rounds = 0;

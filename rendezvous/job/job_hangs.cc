@@ -48,15 +48,17 @@ Answer Job::ask_inquiry(const v1::InquiryRequest& request) const {
   const auto run = run_of_attempt(request.attempt());
   if (!run.is_ok()) return Answer::failed(run.status());
   const v1::Diagnosis* judged = diagnosis_.is_collecting() ? nullptr : diagnosis_.suspicion();
+  const bool has_new_sample = request.has_seen_sample() && request.seen_sample() != samples_.number();
   if (request.has_seen() && request.seen() == diagnosis_.number() &&
-      (judged == nullptr || request.knows_verdict()))
-    return Answer::wait({diagnosis_.inquiry_key(), row_key(row_.id())},
+      (judged == nullptr || request.knows_verdict()) && !has_new_sample)
+    return Answer::wait({diagnosis_.inquiry_key(), row_key(row_.id()), samples_.state_key()},
                         "an inquiry into job '" + row_.id() + "'");
   v1::InquiryResponse response;
   response.set_inquiry(diagnosis_.number());
   response.set_suspect_after_ms(diagnosis_.suspect_after_ms(**run));
   response.set_stack_bytes_max(stack_bytes_per_node((*run)->round()->nodes()));
   if (judged != nullptr) *response.mutable_verdict() = judged->verdict();
+  if (world_.version >= since::kSlowRanks) response.set_sample(samples_.number());
   return Answer::done(response.SerializeAsString());
 }
 

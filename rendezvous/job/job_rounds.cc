@@ -272,6 +272,14 @@ void JobRounds::note_announced_pause(bool is_paused, const Moment& moment) {
   write(record);
 }
 
+void JobRounds::note_slow_rank(const std::optional<v1::SlowRank>& slow) {
+  v1::RoundRecord& record = rounds_.back().record;
+  if (!slow && !record.has_slow_rank()) return;
+  record.clear_slow_rank();
+  if (slow) *record.mutable_slow_rank() = *slow;
+  write(record);
+}
+
 void JobRounds::end_job(const Moment& moment) {
   if (rounds_.empty() || newest()->job_ended_us() != 0) return;
   v1::RoundRecord& record = rounds_.back().record;
@@ -326,6 +334,14 @@ void JobRounds::drop_version_6_fields() {
       tally.mutable_lost_before()->clear_repeated_unknown();
     }
     if (record.ByteSizeLong() != bytes) write(record);
+  }
+}
+
+void JobRounds::drop_slow_ranks() {
+  for (Round& round : rounds_) {
+    if (!round.record.has_slow_rank()) continue;
+    round.record.clear_slow_rank();
+    write(round.record);
   }
 }
 

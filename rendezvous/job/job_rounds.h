@@ -10,6 +10,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -55,11 +56,14 @@ class JobRounds {
   void follow_clock(const Moment& moment);
   /// Whether the workers are in a pause that they have announced.
   void note_announced_pause(bool is_paused, const Moment& moment);
+  /// The newest sample of the running round has this result.
+  void note_slow_rank(const std::optional<v1::SlowRank>& slow);
   /// The job's row has just got a final state.
   void end_job(const Moment& moment);
   /// Deletes all records.
   void clear();
   void drop_version_6_fields();
+  void drop_slow_ranks();
 
   /// Oldest first.
   [[nodiscard]] const std::vector<Round>& all() const { return rounds_; }

@@ -6,6 +6,7 @@
 #include "rendezvous/dispatch.h"
 #include "rendezvous/job/job_page.h"
 #include "rendezvous/job/job_summary.h"
+#include "rendezvous/job/job_troubles.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run.h"
 
@@ -32,6 +33,7 @@ void copy_first_names(const google::protobuf::RepeatedPtrField<std::string>& nam
 v1::RoundRecord shown_round(const JobRounds::Round& round, const Lost& cost) {
   v1::RoundRecord record = round.record;
   record.clear_tally();
+  if (record.has_slow_rank()) *record.mutable_slow_rank() = shown_slow_rank(round.record);
   if (record.ended_us() != 0 || cost.total_us() != 0) *record.mutable_cost() = cost.message();
   if (round.changes.in_count() + round.changes.out_count() == 0) return record;
   v1::RoundNodes& changes = *record.mutable_changes();
@@ -54,6 +56,12 @@ void add_last_restart(const Job& job, const JobFigures& figures, v1::JobDetailRe
   *response.mutable_last_restart() = shown_round(rounds[index], job.rounds().costs(figures.present)[index]);
 }
 
+/// For a round with a diagnosis. A lost node or an exception may have replaced its verdict.
+bool has_ended_in_hang(const v1::RoundRecord& round) {
+  if (round.has_verdict()) return round.verdict().kind() != v1::Verdict::FAILED;
+  return round.end() == v1::RoundRecord::NODE_LEFT || round.end() == v1::RoundRecord::CLOSED;
+}
+
 /// The diagnosis of that round; with 0, the newest one of the launch.
 const v1::Diagnosis* find_diagnosis(const Job& job, uint64_t round, const JobFigures& figures) {
   if (job.suspicion() != nullptr && (round == 0 || round == job.row().round())) return job.suspicion();
@@ -61,12 +69,9 @@ const v1::Diagnosis* find_diagnosis(const Job& job, uint64_t round, const JobFig
   const auto& records = job.rounds().all();
   for (auto kept = job.diagnoses().rbegin(); kept != job.diagnoses().rend(); ++kept) {
     if (round != 0 ? kept->round() != round : kept->round() + figures.restarts < job.row().round()) continue;
-    // A lost node or an exception may have replaced the verdict.
     const auto record =
         std::ranges::find(records, kept->round(), [](const auto& r) { return r.record.round(); });
-    if (record != records.end() && record->record.has_verdict() &&
-        record->record.verdict().kind() != v1::Verdict::FAILED)
-      return &*kept;
+    if (record != records.end() && has_ended_in_hang(record->record)) return &*kept;
   }
   return nullptr;
 }

@@ -34,6 +34,7 @@ std::string remark_on(const Job& job, const JobFigures& figures) {
     add_drained_nodes(remark, *job.run());
   if (const uint32_t newcomers = job.run()->counts().ready; newcomers != 0)
     add_clause(remark, count_text(newcomers, "newcomer") + (newcomers == 1 ? " waits" : " wait"));
+  if (figures.slow_round != nullptr) add_clause(remark, shown_slow_rank(*figures.slow_round).text());
   return remark;
 }
 
@@ -80,6 +81,7 @@ void mark_as_unknown(v1::JobSummary& summary) {
   summary.set_why("the cluster has no leader; before that, the job was " + summary.status());
   summary.set_status(kUnknownStatus);
   summary.clear_tone();
+  summary.clear_slow_rank();
   if (summary.has_goodput()) summary.set_goodput_certainty(v1::JobSummary::UNKNOWN);
   if (summary.has_steps()) summary.mutable_steps()->clear_per_second();
 }
@@ -112,6 +114,7 @@ v1::JobSummary summarize_job(const Job& job, const JobFigures& figures, bool is_
   if (const Run* run = job.run(); run != nullptr && run->round() != nullptr)
     summary.set_world_size(run->round()->world_size());
   if (figures.steps.workers != 0) add_steps(figures, *summary.mutable_steps());
+  if (figures.slow_round != nullptr) *summary.mutable_slow_rank() = shown_slow_rank(*figures.slow_round);
   summary.set_restarts(figures.restarts);
   if (figures.has_account) {
     *summary.mutable_lost() = figures.lost.message();

@@ -62,6 +62,11 @@ bool is_slowing(const Job& job, const JobFigures& figures) {
          figures.steps_per_second < usual / 2;
 }
 
+bool has_slow_rank(const Job&, const JobFigures& figures) {
+  return figures.slow_round != nullptr && figures.slow_round->slow_rank().slows_job() &&
+         figures.state != v1::JOB_CHECKPOINTING && !figures.present.is_stalled;
+}
+
 bool has_failed_recently(const Job&, const JobFigures& figures) {
   return figures.has_just_failed;
 }
@@ -125,16 +130,31 @@ std::string why_it_waits(const Job& job, const JobFigures& figures) {
   return with_end_of_round(why_it_forms(*job.run(), figures.present.now_us), job.row());
 }
 
+std::string who_is_awaited(const Job&, const JobFigures& figures) {
+  return shown_slow_rank(*figures.slow_round).text();
+}
+
+/// Adds what the samples say about a job that is slow by another measure.
+std::string with_slow_rank(std::string why, const Job& job, const JobFigures& figures) {
+  if (figures.slow_round != nullptr)
+    add_clause(why, who_is_awaited(job, figures));
+  else if (job.lacks_durations())
+    add_clause(why, "to find a slow node with NCCL, Rallypoint needs TORCH_NCCL_ENABLE_TIMING=1");
+  return why;
+}
+
 std::string why_it_lags(const Job& job, const JobFigures& figures) {
   std::string why = lag_text(*troubled_worker(job, figures), figures);
   if (const size_t others = job.straggling_nodes() - 1; others != 0)
     why += "; " + count_text(others, "more node") + (others == 1 ? " is" : " are") + " behind";
-  return why;
+  return with_slow_rank(std::move(why), job, figures);
 }
 
-std::string why_it_slows(const Job&, const JobFigures& figures) {
-  return "makes " + rate_text(figures.steps_per_second) + " steps/s; before, it made " +
-         rate_text(std::max(figures.usual_steps_per_second, figures.mean_steps_per_second));
+std::string why_it_slows(const Job& job, const JobFigures& figures) {
+  const double before = std::max(figures.usual_steps_per_second, figures.mean_steps_per_second);
+  return with_slow_rank(
+      "makes " + rate_text(figures.steps_per_second) + " steps/s; before, it made " + rate_text(before), job,
+      figures);
 }
 
 std::string why_it_failed(const Job& job, const JobFigures&) {
@@ -167,6 +187,8 @@ constexpr TroubleRow kTroubles[] = {
      [](const JobSummary& job) { return "is slow" + in_its_round(job) + ": " + job.why(); }},
     {JobSummary::SLOWING, 1, "slow", JobSummary::WARNING, is_slowing, why_it_slows,
      [](const JobSummary& job) { return "has slowed down" + in_its_round(job) + ": it " + job.why(); }},
+    {JobSummary::SLOW_RANK, 1, "slow", JobSummary::WARNING, has_slow_rank, who_is_awaited,
+     [](const JobSummary& job) { return "has a slow node" + in_its_round(job) + ": " + job.why(); }},
     {JobSummary::JUST_FAILED, 0, "failed", JobSummary::BAD, has_failed_recently, why_it_failed,
      [](const JobSummary& job) { return job.why().empty() ? "failed" : "failed: " + job.why(); }},
 };
@@ -216,6 +238,19 @@ std::string status_of(const JobFigures& figures) {
   std::string name = name_of(figures.state);
   for (char& letter : name) letter = static_cast<char>(letter - 'A' + 'a');
   return name;
+}
+
+v1::SlowRank shown_slow_rank(const v1::RoundRecord& round) {
+  v1::SlowRank slow = round.slow_rank();
+  const bool runs = round.ended_us() == 0;
+  std::string text = std::string(runs ? "the others wait" : "the others waited") + " for rank " +
+                     std::to_string(slow.rank()) + " on node " + shortened(slow.node(), 100);
+  if (slow.more_ranks() != 0) text += " and for " + count_text(slow.more_ranks(), "more rank");
+  if (slow.slows_job() && slow.least_cost_percent() != 0)
+    add_clause(text, std::string(runs ? "that costs" : "that cost") + " at least " +
+                         std::to_string(slow.least_cost_percent()) + " % of a step");
+  slow.set_text(std::move(text));
+  return slow;
 }
 
 const v1::Worker* troubled_worker(const Job& job, const JobFigures& figures) {

@@ -50,6 +50,8 @@ struct TroubleRow {
 [[nodiscard]] int trouble_severity(v1::JobSummary::Trouble trouble);
 /// One word, also for a job without trouble; see v1.JobSummary.status.
 [[nodiscard]] std::string status_of(const JobFigures& figures);
+/// The slow rank of a round that has one, with its sentence.
+[[nodiscard]] v1::SlowRank shown_slow_rank(const v1::RoundRecord& round);
 /// The worker of JobFigures::troubled_rank; may be null.
 [[nodiscard]] const v1::Worker* troubled_worker(const Job& job, const JobFigures& figures);
 

@@ -163,6 +163,7 @@ def run_requests(run: str) -> Iterator[Request]:
         "Jobs/Barrier": {"name": "b", "party": "p", "size": 1},
         "Jobs/Inquiry": {},
         "Jobs/Evidence": {"node": "n", "suspects": True},
+        "Jobs/Sample": {"node": "n"},
         **{f"Lighthouse/{name}": {"settings": {"min_replicas": 1}} for name in ("Quorum", "Heartbeat")},
         "Rendezvous/Join": {"node": joining, "config": {"min_nodes": 1, "max_nodes": 1}},
         "Rendezvous/Watch": {"node": "unknown", "incarnation": 1},

@@ -124,7 +124,7 @@ class MemberInMemory final : public Backend {
     v1::InquiryResponse inquiry;
     inquiry.ParseFromString(
         rally_of(machine()).ask(rendezvous::Kind::kInquiry, request.SerializeAsString()).response);
-    return {run->row().last_round(), run->row().attempt(), inquiry.inquiry()};
+    return {run->row().last_round(), run->row().attempt(), inquiry.inquiry(), inquiry.sample()};
   }
   [[nodiscard]] const RpcTable& table() const { return table_; }
   [[nodiscard]] const StateMachine& machine() const { return node().loop->machine(); }

@@ -29,7 +29,7 @@ inline constexpr int kNestingMax = 100;
 
 /// The numbers that a client would know of the run "job".
 struct Facts {
-  uint64_t round = 0, attempt = 0, inquiry = 0;
+  uint64_t round = 0, attempt = 0, inquiry = 0, sample = 0;
 };
 
 inline Request new_message(const Descriptor& type) {
@@ -69,7 +69,8 @@ inline std::optional<std::string> typical_value(const Field& field, const Facts&
       {"CompactionRequest.revision", "3"}, {"LeaderKey.key", "n/1"}, {"LeaderKey.rev", "2"}, {"alarm", "NOSPACE"},
       {"DowngradeRequest.version", "4.0"}, {"peerURLs", "http://n2:2380"}, {"isLearner", "true"},
       {"saves", "true"}, {"save", "1"}, {"AgreeRequest.calls", "3"}, {"save_ms", "60000"},
-      {"counts", "3"}, {"Mark.count", "3"},
+      {"counts", "3"}, {"Mark.count", "3"}, {"step_us", "1000"}, {"own_high_us", "100"}, {"longest_us", "900"},
+      {"RankTimes.role", "1"},
       {"drained", "true"}, {"SetDrainRequest.nodes", "a"}, {"PreviewDrainRequest.nodes", "a"},
       {"AuthenticateRequest.password", "b"}, {"RevokeTokensRequest.user", "root"},
       {"hashedPassword", to_base64url("$2b$04$" + std::string(53, 'a'))}};
@@ -78,6 +79,7 @@ inline std::optional<std::string> typical_value(const Field& field, const Facts&
   if (name.ends_with("round")) return std::to_string(facts.round);
   if (name == "attempt") return std::to_string(facts.attempt);
   if (name == "inquiry") return std::to_string(facts.inquiry);
+  if (name == "sample") return std::to_string(facts.sample);
   const std::string full_name = std::string(field.containing_type()->name()).append(".").append(name);
   for (const std::string& key : {full_name, std::string(name)})
     if (const auto it = kValues.find(key); it != kValues.end()) return it->second;

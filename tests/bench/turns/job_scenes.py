@@ -62,6 +62,16 @@ def evidence(number: int, nodes: int) -> dict[str, Any]:
     return {**FIRST_ATTEMPT, "node": node_name(number), "inquiry": 1, "evidence": found}
 
 
+def sample(number: int) -> dict[str, Any]:
+    """Rank 0 works longer than the others, whose times vary."""
+    ranks = []
+    for rank in range(number * WORKERS, (number + 1) * WORKERS):
+        own_us = 700_000 + rank * 7919 % 10_000 if rank else 900_000
+        times = {"own_low_us": own_us, "own_high_us": own_us + 20_000, "longest_us": 950_000 - own_us}
+        ranks.append({"rank": rank, "step_us": 1_000_000, **times})
+    return {**FIRST_ATTEMPT, "node": node_name(number), "sample": 1, "times": {"ranks": ranks}}
+
+
 def watches(nodes: int) -> Step:
     """Each agent holds a call until there is news."""
     news: dict[str, Any] = {}
@@ -89,6 +99,9 @@ def one_large_job(size: int) -> list[Step]:
         one("Rendezvous/Configure", run=JOB, config={"straggler_steps": 1}),
         one("Rendezvous/Describe", run=JOB),
         many("Jobs/CountSteps", ({**counts, "node": node_name(i)} for i in nodes)),
+        many("Jobs/Inquiry for a sample", [{**FIRST_ATTEMPT, "seen": 0, "seen_sample": 0}] * size, Answered.LATER),
+        many("Jobs/Sample of an offer", [{**FIRST_ATTEMPT, "node": node_name(0)}], together),
+        many("Jobs/Sample", map(sample, nodes)),
         many("Jobs/Report", map(report, range(size * WORKERS))),
         many("Jobs/Barrier", ({**barrier, "party": node_name(i)} for i in nodes), together),
         many("Jobs/Inquiry", [{**FIRST_ATTEMPT, "seen": 0}] * size, Answered.LATER),

@@ -24,7 +24,8 @@ def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[.
         code, _, said = cli("downgrade", "enable", wrong)
         assert code != 0 and "valid targets are 7.0, 6.0, 5.0, 4.0, 3.0, 2.0, 1.0" in said
     code, _, said = cli("downgrade", "validate", "0.4.0")
-    assert code == 0 and "has cluster version 7.0" in said and "deletes" not in said and "start script" in said
+    assert code == 0 and "has cluster version 7.0" in said and "start script" in said
+    assert "slow nodes" in said and "ended jobs" not in said
     said = cli("downgrade", "validate", "0.3.0")[2]
     assert "--compat=0.2" in said and "ended jobs" not in said
     for target in ("5.0", "0.2.0", "v0.2"):
