@@ -23,6 +23,7 @@
 #include "server/common/config/options.h"
 #include "server/common/config/options_table.h"
 #include "server/clients/console/files.h"
+#include "server/clients/console/report_page.h"
 #include "server/common/layer.h"
 #include "server/lifecycle/member/node.h"
 #include "server/lifecycle/member/room_wait.h"
@@ -113,6 +114,7 @@ client::cli::ProgramInfo program_info(const std::string& name) {
   client::cli::ProgramInfo info{kRallypointVersion, reported_etcd_version(process_environment()), {}, build_commit(), linked_openssl_version(), linked_rocksdb_version()};
   info.check_backup = check_restorable;
   info.name = name;
+  info.report_page = report_page;
   for (const OptionRow& row : option_table())
     if (row.kind == OptionRow::Kind::kTaken) info.server_options.emplace_back(row.name);
   return info;

@@ -56,7 +56,7 @@ const std::vector<Arrow>& arrows() {
       {"client/net/", {"raft/base/"}},
       {"client/", {"client/net/", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "rendezvous/drain.pb.h", "rendezvous/store.pb.h", "rendezvous/tcpstore/",
         "rendezvous/lighthouse.pb.h", "raft/base/"}},
-      {"client/cli/", {"client/", "rendezvous/doctor.pb.h", "rendezvous/inspect.pb.h", "rendezvous/job_status.pb.h", "rendezvous/quota.pb.h", "rendezvous/tokens.pb.h", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
+      {"client/cli/", {"client/", "rendezvous/doctor.pb.h", "rendezvous/inspect.pb.h", "rendezvous/job_status.pb.h", "rendezvous/series.pb.h", "rendezvous/quota.pb.h", "rendezvous/tokens.pb.h", "storage/etcd_api/", "rendezvous/rendezvous.pb.h", "rendezvous/job.pb.h", "raft/base/",
                         "storage/backup/backup.h", "storage/backup/backup_hash.h", "storage/backup/backup_input.h", "storage/backup/backup_keys.h", "storage/fs/"}},
       // What all parts of the server use.
       {"server/common/", {"raft/base/"}},
@@ -77,7 +77,7 @@ const std::vector<Arrow>& arrows() {
       {"server/clients/api/", {"server/common/protocol/", "server/common/threads/background_pacer.h", "server/clients/auth/", "server/clients/rpc/", "server/common/obs/", "server/common/config/options.h",
         "server/common/system/descriptors.h", "server/common/layer.h", "storage/auth/", "storage/v2/v2_types.h", "storage/v2/v2_stats.h",
         "storage/etcd_api/", "rendezvous/", "raft/base/"}},
-      {"server/clients/console/", {"server/clients/rpc/router.h"}},
+      {"server/clients/console/", {"server/clients/rpc/router.h", "raft/base/base64.h"}},
       {"server/clients/client_port/", {"server/common/protocol/", "server/clients/rpc/", "server/clients/console/pages.h", "server/clients/api/", "server/clients/auth/", "server/common/tls/", "server/common/obs/",
         "server/common/config/options.h", "server/common/threads/loop_executor.h", "server/common/system/cores.h", "client/net/", "raft/base/"}},
       {"server/doctor/", {"server/common/protocol/", "server/clients/api/", "server/clients/rpc/http_counters.h", "server/common/config/", "server/common/obs/", "server/common/system/",

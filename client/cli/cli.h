@@ -6,6 +6,7 @@
 #include <istream>
 #include <ostream>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "storage/backup/backup.h"
@@ -22,6 +23,8 @@ struct ProgramInfo {
   std::string rocksdb_version;
   storage::BackupCheck check_backup = nullptr;  ///< Without it, no backup counts as verified.
   std::string name = "rallypoint";              ///< or etcdctl or etcdutl
+  /// Turns the JSON of `job report` into a page of the console. Without it, only the JSON is saved.
+  std::string (*report_page)(std::string_view json) = nullptr;
 };
 
 /// True if the first argument after the global options is a word, not an option of the server.

@@ -160,6 +160,7 @@ std::vector<Command> doctor_commands();
 std::vector<Command> downgrade_commands();
 std::vector<Command> snapshot_commands();
 std::vector<Command> job_commands();
+std::vector<Command> report_commands();
 std::vector<Command> save_commands();
 std::vector<Command> node_commands();
 std::vector<Command> drain_commands();

@@ -20,13 +20,13 @@ const std::vector<Command>& commands() {
   static const std::vector<Command> all = [] {
     std::vector<Command> rows;
     for (const auto& some :
-         {kv_commands(),        txn_commands(),      watch_commands(),   mirror_commands(),
-          lease_commands(),     lock_commands(),     inspect_commands(), member_commands(),
-          status_commands(),    endpoint_commands(), doctor_commands(),  check_commands(),
-          downgrade_commands(), snapshot_commands(), job_commands(),     save_commands(),
-          drain_commands(),     node_commands(),     store_commands(),   lighthouse_commands(),
-          top_commands(),       auth_commands(),     help_commands(),    completion_commands(),
-          quota_commands(),     undo_commands()})
+         {kv_commands(),         txn_commands(),      watch_commands(),   mirror_commands(),
+          lease_commands(),      lock_commands(),     inspect_commands(), member_commands(),
+          status_commands(),     endpoint_commands(), doctor_commands(),  check_commands(),
+          downgrade_commands(),  snapshot_commands(), job_commands(),     report_commands(),
+          save_commands(),       drain_commands(),    node_commands(),    store_commands(),
+          lighthouse_commands(), top_commands(),      auth_commands(),    help_commands(),
+          completion_commands(), quota_commands(),    undo_commands()})
       rows.insert(rows.end(), some.begin(), some.end());
     return rows;
   }();

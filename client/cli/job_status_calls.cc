@@ -21,8 +21,21 @@ constexpr Method<v1::BlamedNodesRequest, v1::BlamedNodesResponse> kBlamedNodes{
     "/rallypoint.v1.JobStatus/BlamedNodes"};
 constexpr Method<v1::IncidentsRequest, v1::IncidentsResponse> kIncidents{
     "/rallypoint.v1.JobStatus/Incidents"};
+constexpr Method<v1::JobMapRequest, v1::JobMapResponse> kJobMap{"/rallypoint.v1.JobStatus/Map"};
+constexpr Method<v1::JobRanksRequest, v1::JobRanksResponse> kJobRanks{"/rallypoint.v1.JobStatus/Ranks"};
+constexpr Method<v1::JobBarriersRequest, v1::JobBarriersResponse> kJobBarriers{
+    "/rallypoint.v1.JobStatus/Barriers"};
+constexpr Method<v1::JobParamsRequest, v1::JobParamsResponse> kJobParamPage{
+    "/rallypoint.v1.JobStatus/Params"};
+constexpr Method<v1::SeriesRequest, v1::SeriesResponse> kReadSeries{"/rallypoint.v1.Series/Read"};
 
 constexpr size_t kStatusPageRows = 200;
+/// A list of a report is cut after so many rows. Those of nodes and ranks have the worst first.
+constexpr size_t kReportRowsMax = 20'000;
+constexpr int kReportEventsMax = 2000;
+/// A job keeps no more diagnoses, and a member no longer series.
+constexpr size_t kReportDiagnosesMax = 4;
+constexpr int64_t kReportSeriesSecondsMax = 86'400;
 /// A member of an older release ignores `allow_stale`, and delays the error by this time.
 constexpr Duration kLastKnownTimeout = Duration::seconds(2);
 
@@ -131,6 +144,85 @@ Result<JobPage> fetch_older_page(Session& session, const std::string& job) {
   return page;
 }
 
+template <class Request>
+Request request_like(const v1::JobDetailRequest& model) {
+  Request request;
+  request.set_job(model.job());
+  request.set_allow_stale(model.allow_stale());
+  return request;
+}
+
+template <class M, class Row>
+Status fetch_list(Session& session, const M& method, const v1::JobDetailRequest& model,
+                  google::protobuf::RepeatedPtrField<Row>* (M::Response::*rows)(),
+                  typename M::Response& list) {
+  auto answer = fetch_pages(session, method, request_like<typename M::Request>(model), rows, kReportRowsMax);
+  if (answer.is_ok()) list = std::move(*answer);
+  return answer.status();
+}
+
+Status fetch_diagnoses(Session& session, v1::JobDetailRequest request, JobReport& report) {
+  for (const v1::RoundRecord& round : report.rounds.rounds()) {
+    const bool may_have_hung = round.has_verdict() ? round.verdict().kind() != v1::Verdict::FAILED
+                                                   : round.end() == v1::RoundRecord::NODE_LEFT ||
+                                                         round.end() == v1::RoundRecord::CLOSED;
+    if (!may_have_hung || report.diagnoses.size() == kReportDiagnosesMax) continue;
+    request.set_diagnosis_round(round.round());
+    const auto answer = session.call(kJobDetail, request, status_call_options(request));
+    if (!answer.is_ok()) return answer.status();
+    if (answer->has_diagnosis()) report.diagnoses.push_back(answer->diagnosis());
+  }
+  return Status::ok();
+}
+
+Status fetch_events(Session& session, const std::string& job, v1::HistoryResponse& events) {
+  v1::HistoryRequest request;
+  request.set_job(job);
+  request.set_newest_first(true);
+  request.set_limit(kStatusPageRows);
+  do {
+    const auto page = session.call(kJobHistory, request);
+    if (!page.is_ok()) return page.status();
+    events.mutable_events()->MergeFrom(page->events());
+    events.set_more(page->more() && !page->events().empty());
+    if (events.more()) request.set_before(page->events().rbegin()->number());
+  } while (events.more() && events.events_size() < kReportEventsMax);
+  return Status::ok();
+}
+
+/// The report is of use without its plots, so a failure leaves them out.
+v1::SeriesResponse fetch_series(Session& session, const v1::JobDetailResponse& detail) {
+  const v1::JobSummary& job = detail.summary();
+  const int64_t end_us = is_final(job.state()) ? job.since_wall_us() : detail.time().wall_us();
+  const auto seconds = [](int64_t us) {
+    return static_cast<uint32_t>(std::clamp<int64_t>(us / 1'000'000, 0, kReportSeriesSecondsMax));
+  };
+  v1::SeriesRequest request;
+  request.add_jobs(job.id());
+  request.set_window_s(seconds(end_us - job.created_wall_us() + 1'000'000));
+  request.set_end_age_s(seconds(detail.time().wall_us() - end_us));
+  auto series = session.call(kReadSeries, request);
+  return series.is_ok() ? std::move(*series) : v1::SeriesResponse();
+}
+
+Status fetch_page_parts(Session& session, const v1::JobDetailRequest& ask, JobReport& report) {
+  RALLY_RETURN_IF_ERROR(fetch_diagnoses(session, ask, report));
+  RALLY_RETURN_IF_ERROR(
+      fetch_list(session, kJobNodes, ask, &v1::JobNodesResponse::mutable_nodes, report.nodes));
+  RALLY_RETURN_IF_ERROR(
+      fetch_list(session, kJobRanks, ask, &v1::JobRanksResponse::mutable_ranks, report.ranks));
+  RALLY_RETURN_IF_ERROR(
+      fetch_list(session, kJobBarriers, ask, &v1::JobBarriersResponse::mutable_barriers, report.barriers));
+  RALLY_RETURN_IF_ERROR(
+      fetch_list(session, kJobParamPage, ask, &v1::JobParamsResponse::mutable_params, report.params));
+  auto map = session.call(kJobMap, request_like<v1::JobMapRequest>(ask), status_call_options(ask));
+  if (!map.is_ok()) return map.status();
+  report.map = std::move(*map);
+  report.series = fetch_series(session, report.detail);
+  // The events need a leader.
+  return report.detail.time().is_stale() ? Status::ok() : fetch_events(session, ask.job(), report.events);
+}
+
 }  // namespace
 
 bool is_unanswered(const Status& status) {
@@ -187,6 +279,21 @@ Result<std::string> fetch_jobs_json(Session& session, bool only_unfinished) {
   if (!rows.empty()) add_json_field(json, "jobs", fmt::format("[{}]", fmt::join(rows, ",")));
   if (!judged->verdict().empty()) add_json_field(json, "verdict", json_quoted(judged->verdict()));
   return json;
+}
+
+Result<JobReport> fetch_job_report(Session& session, const std::string& job, ReportParts parts,
+                                   Freshness freshness) {
+  v1::JobDetailRequest ask;
+  ask.set_job(job);
+  ask.set_allow_stale(freshness == Freshness::kLastKnown);
+  auto detail = session.call(kJobDetail, ask, status_call_options(ask));
+  if (!detail.is_ok()) return detail.status();
+  JobReport report;
+  report.detail = std::move(*detail);
+  RALLY_RETURN_IF_ERROR(
+      fetch_list(session, kJobRounds, ask, &v1::JobRoundsResponse::mutable_rounds, report.rounds));
+  if (parts == ReportParts::kAll) RALLY_RETURN_IF_ERROR(fetch_page_parts(session, ask, report));
+  return report;
 }
 
 Result<v1::JobRoundsResponse> fetch_rounds(Session& session, const std::string& job) {

@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "client/cli/job_report.h"
 #include "client/cli/job_text.h"
 #include "client/cli/session.h"
 #include "rendezvous/job_status.pb.h"
@@ -30,7 +31,11 @@ Result<JobPage> fetch_job_page(Session& session, const std::string& job, size_t 
 /// The output of `job list -w json`. Each job has the server's `summary` of it.
 Result<std::string> fetch_jobs_json(Session& session, bool only_unfinished);
 
+enum class ReportParts : uint8_t { kText, kAll };
+
 /// These fail with Unimplemented at a member of an older release.
+Result<JobReport> fetch_job_report(Session& session, const std::string& job, ReportParts parts,
+                                   Freshness freshness);
 Result<v1::JobRoundsResponse> fetch_rounds(Session& session, const std::string& job);
 Result<v1::BlamedNodesResponse> fetch_blamed_nodes(Session& session, Duration window);
 Result<v1::IncidentsResponse> fetch_incidents(Session& session, const std::string& node, Duration window);

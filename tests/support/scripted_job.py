@@ -40,6 +40,14 @@ class ScriptedJob:
                 worker = {"rank": rank, "node": agent, "step": step}
                 call(self.node, "/jobs/report", {"job": self.name, "attempt": self.attempt, "worker": worker})
 
+    def sample(self, times: list[dict[str, int]]) -> None:
+        """All agents answer the round's first sample. `times` has a RankTimes for each rank."""
+        job = {"job": self.name, "attempt": self.attempt}
+        call(self.node, "/jobs/sample", {**job, "node": next(iter(self.first_ranks))})
+        for agent, first in self.first_ranks.items():
+            ranks = times[first : first + self.workers]
+            call(self.node, "/jobs/sample", {**job, "node": agent, "sample": 1, "times": {"ranks": ranks}})
+
     def fail(self, agent: str, reason: str) -> None:
         call(self.node, "/rendezvous/fail", {"run": self.name, "node": agent, "round": self.round, "reason": reason})
 

@@ -46,7 +46,7 @@ ARGUMENTS |= dict.fromkeys(["lease grant", "lease revoke", "lease timetolive", "
 ARGUMENTS |= dict.fromkeys(["get", "del", "watch", "lock", "store clear", "lighthouse show", "quota remove"], "a")
 ARGUMENTS |= {f"job {verb}": "a" for verb in ("show", "watch", "history", "rounds", "cancel", "token", "params")}
 ARGUMENTS |= dict.fromkeys(["user delete", "user get", "role add", "role delete", "role get", "token revoke"], "a")
-ARGUMENTS |= dict.fromkeys(["job save", "node drain", "node undrain"], "a")
+ARGUMENTS |= dict.fromkeys(["job save", "job report", "node drain", "node undrain"], "a")
 INPUTS = {"txn": "\nput a b\n\n\n", "user passwd": "secret\n"}
 
 

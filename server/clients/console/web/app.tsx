@@ -30,7 +30,7 @@ function UnknownPage() {
 }
 
 /** Keeps the bar usable if a page throws. React has no hook for this. */
-class PageBoundary extends Component<{ children: ReactNode }, { failure?: string }> {
+export class PageBoundary extends Component<{ children: ReactNode }, { failure?: string }> {
   state: { failure?: string } = {};
 
   static getDerivedStateFromError(error: unknown) {

@@ -3,6 +3,7 @@
 import { remembered, Store } from "../state/store";
 import { visible } from "../text/escape";
 import { reasonOfText } from "./known_texts";
+import { saved, savedAnswer } from "./saved";
 import { type Decoder, message, name } from "./wire";
 
 /** gRPC's codes, as far as the console tells them apart. */
@@ -103,6 +104,11 @@ export function askForLogin(): void {
 
 /** Calls a method of the JSON gateway. Rejects with an ApiError. */
 export async function call<Value>(path: string, request: object, decode: Decoder<Value>): Promise<Value> {
+  if (saved) {
+    const answer = savedAnswer(path, request);
+    if (!answer) throw new ApiError(kCode.unknown, "a saved report does not have it");
+    return decode(answer);
+  }
   const headers = { "Content-Type": "application/json", "Grpc-Timeout": kServerTimeout };
   const body = JSON.stringify(kJobStatusPath.test(path) ? { ...request, allow_stale: true } : request);
   const { status, json, sentReason } = await send(path, { method: "POST", headers, body });

@@ -17,6 +17,8 @@ export const lostTime = message({
 });
 export type LostTime = Decoded<typeof lostTime>;
 
+const slowRank = message({ node: name, slows_job: flag, text });
+
 const jobSummary = message({
   id: name,
   state: text,
@@ -50,6 +52,7 @@ const jobSummary = message({
   elapsed_us: number,
   goodput: optional(number),
   goodput_certainty: oneOf("CERTAINTY_UNSPECIFIED", "MEASURED", "AT_MOST", "UNKNOWN"),
+  slow_rank: optional(slowRank),
 });
 export type JobSummary = Decoded<typeof jobSummary>;
 

@@ -98,6 +98,10 @@ function Preference({
   );
 }
 
+export function ThemePreference() {
+  return <Preference label="Theme" store={themeChoice} options={{ system: "System", light: "Light", dark: "Dark" }} />;
+}
+
 function User() {
   const cluster = useCluster().data;
   const hasToken = useStore(token) !== "";
@@ -141,7 +145,7 @@ export function Footer() {
       <span>Rallypoint {release}</span>
       <a href="licenses.txt">Licences</a>
       <Preference label="Times" store={timeChoice} options={{ relative: "Relative", local: "Local", utc: "UTC" }} />
-      <Preference label="Theme" store={themeChoice} options={{ system: "System", light: "Light", dark: "Dark" }} />
+      <ThemePreference />
     </footer>
   );
 }

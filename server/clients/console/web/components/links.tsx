@@ -1,4 +1,5 @@
 // Links that carry untrusted names.
+import { saved } from "../api/saved";
 import { link } from "../state/route";
 import { type Bytes, showKey, visible } from "../text/escape";
 import { kNone } from "../text/format";
@@ -8,11 +9,9 @@ export function JobLink({ id }: { id: string }) {
 }
 
 export function NodeLink({ name }: { name: string }) {
-  return name === "" ? (
-    <span className="muted">{kNone}</span>
-  ) : (
-    <a href={link("nodes", { node: name })}>{visible(name)}</a>
-  );
+  if (name === "") return <span className="muted">{kNone}</span>;
+  // A saved report has only the job's own list of nodes.
+  return <a href={saved ? link("job", { q: name }) : link("nodes", { node: name })}>{visible(name)}</a>;
 }
 
 export function KeyLink({ name }: { name: Bytes }) {

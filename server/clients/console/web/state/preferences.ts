@@ -1,10 +1,11 @@
 // The choices that a browser keeps across visits.
+import { saved } from "../api/saved";
 import { remembered, Store } from "./store";
 
 /** "system", "light" or "dark". */
 export const themeChoice = remembered("localStorage", "theme", "system");
-/** "relative", "local" or "utc". */
-export const timeChoice = remembered("localStorage", "time", "relative");
+/** "relative", "local" or "utc". A report is read later and elsewhere, so "5 min ago" would mislead there. */
+export const timeChoice = saved ? new Store("utc") : remembered("localStorage", "time", "relative");
 /** The theme in effect. Canvases subscribe to it, because CSS does not repaint them. */
 export const theme = new Store("light");
 

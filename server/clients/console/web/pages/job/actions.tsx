@@ -2,6 +2,7 @@
 import { useState } from "react";
 import { useCluster } from "../../api/cluster";
 import { cancelJob, hasEnded, type JobDetail, type Round } from "../../api/jobs";
+import { saved } from "../../api/saved";
 import { CopyButton } from "../../components/copy";
 import { ChangeDialog } from "../../components/dialog";
 import { endWord, lostPartsText, lostText } from "../../components/job_words";
@@ -14,6 +15,7 @@ function report({ verdict, summary: job, time }: JobDetail, rounds: Round[]): st
   const utc = (us: number) => `${dateAndTime(us / 1000, true)} UTC`;
   const { lost } = job;
   const lines = [
+    saved?.cause && `Cause of the end: ${visible(saved.cause)}`,
     verdict,
     `State at ${utc(time.wall_us)}: ${job.status}${job.why ? `; ${job.why}` : ""}`,
     lost?.total_us && `Lost ${lostText(lost)}, with ${plural(job.restarts, "restart")}: ${lostPartsText(lost)}`,
@@ -23,7 +25,7 @@ function report({ verdict, summary: job, time }: JobDetail, rounds: Round[]): st
       );
       return `Round ${round.round}, from ${utc(round.began_wall_us)} on ${plural(round.nodes, "node")}: ${end.join("; ")}`;
     }),
-    location.href,
+    !saved && location.href,
   ];
   return lines.filter(Boolean).join("\n").replaceAll("\u00a0", " ");
 }
@@ -61,7 +63,7 @@ export function JobActions({ detail, rounds }: { detail: JobDetail; rounds: Roun
   return (
     <>
       <CopyButton title="Copy report" text={() => report(detail, rounds)} />
-      {!hasEnded(detail.summary) && (
+      {!hasEnded(detail.summary) && !saved && (
         <button type="button" className="risky" onClick={() => setCancelling(true)}>
           Cancel job
         </button>

@@ -42,8 +42,8 @@ function VerdictFacts({ verdict }: { verdict: RankVerdict }) {
 }
 
 /** Shows the suspected hang, or else the verdict on the last restart. */
-export function DiagnosisPanel({ detail: { diagnosis, last_restart: last } }: { detail: JobDetail }) {
-  if (diagnosis && (diagnosis.is_suspected || diagnosis.round === last?.round)) {
+export function DiagnosisPanel({ detail: { diagnosis, last_restart: last, summary } }: { detail: JobDetail }) {
+  if (diagnosis && (diagnosis.is_suspected || diagnosis.round === last?.round || diagnosis.round === summary.round)) {
     const { nodes, nodes_heard } = diagnosis;
     return (
       <Panel

@@ -1,8 +1,17 @@
 // One job: its verdict and figures, its timeline, what its restarts cost, the map of its nodes, and the lists.
 import { useEffect } from "react";
 import { kCode } from "../../api/client";
-import { hasEnded, type JobDetail, type JobSummary, readJob, readRounds, readSummaries } from "../../api/jobs";
+import {
+  hasEnded,
+  type JobDetail,
+  type JobSummary,
+  type Round,
+  readJob,
+  readRounds,
+  readSummaries,
+} from "../../api/jobs";
 import { usePoll } from "../../api/poll";
+import { saved } from "../../api/saved";
 import { lastJob } from "../../components/bar";
 import { nodesText } from "../../components/job_table";
 import { certaintyOf, goodputText, jobTone, lostText } from "../../components/job_words";
@@ -12,19 +21,27 @@ import { Time } from "../../components/time";
 import { Verdict } from "../../components/verdict";
 import { link, replace, useRoute } from "../../state/route";
 import { visible } from "../../text/escape";
-import { age, ago, count, decimal, duration, kNone, plural } from "../../text/format";
+import { age, ago, count, decimal, duration, kNone, plural, sentence } from "../../text/format";
 import { JobActions } from "./actions";
 import { DiagnosisPanel } from "./diagnosis";
 import { LostTimePanel } from "./lost_time";
 import { NodeMap } from "./node_map";
+import { SlowNodePanel } from "./slow_node";
 import { JobTabs } from "./tabs";
 import { Timeline } from "./timeline";
 
 const kTimelineRounds = 50;
 
-function goodputNote(job: JobSummary, isStale: boolean): string {
+/** The goodput leaves out the time before the first step, which the lengths of the rounds include. */
+function startNote(job: JobSummary, rounds: Round[]): string {
+  const first = rounds.find(({ round }) => round === job.round - job.restarts);
+  const startMs = first?.first_report_us ? (first.first_report_us - first.began_us) / 1000 : 0;
+  return startMs < 1000 ? "" : `, after a start of ${age(startMs)}`;
+}
+
+function goodputNote(job: JobSummary, rounds: Round[], isStale: boolean): string {
   if (job.goodput === undefined) return "no round has run";
-  if (certaintyOf(job) !== "UNKNOWN") return `of ${age(job.elapsed_us / 1000)}`;
+  if (certaintyOf(job) !== "UNKNOWN") return `of ${age(job.elapsed_us / 1000)}${startNote(job, rounds)}`;
   return isStale && !hasEnded(job) ? "the cluster has no leader" : "no step was seen";
 }
 
@@ -40,7 +57,7 @@ function failuresNote({ config, failures, summary }: JobDetail): string {
   return matters ? `restart_budget allows ${count(budget)}` : "of workers and nodes";
 }
 
-function JobFigures({ detail }: { detail: JobDetail }) {
+function JobFigures({ detail, rounds }: { detail: JobDetail; rounds: Round[] }) {
   const { summary: job, time } = detail;
   const { steps, lost } = job;
   const isOver = hasEnded(job);
@@ -50,7 +67,7 @@ function JobFigures({ detail }: { detail: JobDetail }) {
   return (
     <Figures>
       <Figure title="Goodput" value={goodputText(job)}>
-        {goodputNote(job, time.is_stale)}
+        {goodputNote(job, rounds, time.is_stale)}
       </Figure>
       <Figure
         title="Lost time"
@@ -81,7 +98,7 @@ function JobFigures({ detail }: { detail: JobDetail }) {
   );
 }
 
-function OneJob({ id }: { id: string }) {
+export function OneJob({ id }: { id: string }) {
   const polled = usePoll(readJob, id);
   const rounds = usePoll(readRounds, { job: id, limit: kTimelineRounds }).data;
   const isMissing = polled.error?.code === kCode.notFound;
@@ -98,17 +115,19 @@ function OneJob({ id }: { id: string }) {
   const detail = polled.data;
   const job = detail.summary;
   const tone = jobTone(job);
+  // A member does not know of a signal, and expects a stopped job to go on.
+  const text = saved?.cause ? `${title} has ended: ${sentence(visible(saved.cause))}` : detail.verdict;
   return (
     <>
       <Verdict
         title={title}
         tone={tone}
         state={job.status}
-        text={detail.verdict}
+        text={text}
         detail={
           <span className="phrases">
             <Status tone={tone}>{job.status}</Status>
-            {!detail.verdict.includes(job.why) && <span className="why">{job.why}</span>}
+            {!saved?.cause && !text.includes(job.why) && <span className="why">{job.why}</span>}
             <span>
               created <Time us={job.created_wall_us} nowUs={detail.time.wall_us} />
             </span>
@@ -121,13 +140,14 @@ function OneJob({ id }: { id: string }) {
         }
         actions={<JobActions detail={detail} rounds={rounds?.rounds ?? []} />}
       />
-      <JobFigures detail={detail} />
+      <JobFigures detail={detail} rounds={rounds?.rounds ?? []} />
       {detail.differences && (
         <Panel title="Nodes that differ">
           <p className="panel-body">{detail.differences}</p>
         </Panel>
       )}
       <DiagnosisPanel detail={detail} />
+      <SlowNodePanel job={job} />
       {rounds && job.round > 0 && <Timeline job={job} rounds={rounds} />}
       <div className={job.status === "unknown" ? "columns stale" : "columns"}>
         <NodeMap job={job} />

@@ -92,7 +92,7 @@ export function RoundDetails({ job, number, rounds }: { job: string; number: num
           ]}
         />
       )}
-      {round?.verdict && <RoundStacks job={job} round={number} />}
+      {round && round.end !== "NOT_ENDED" && <RoundStacks job={job} round={number} />}
     </section>
   );
 }

@@ -1,6 +1,7 @@
 // The lists of a job's parameters and of its run's settings.
 import { type JobDetail, type RunConfig, readParameters } from "../../api/jobs";
 import { usePoll } from "../../api/poll";
+import { saved } from "../../api/saved";
 import { Pager } from "../../components/controls";
 import { Command } from "../../components/copy";
 import { Facts, Loaded } from "../../components/panel";
@@ -38,9 +39,11 @@ export function ParameterList({ detail }: { detail: JobDetail }) {
             ]}
           />
           <Pager next={next_page} />
-          <div className="panel-foot">
-            Set one with <RallypointCommand words={`job params -- ${quote(job)} NAME VALUE`} />
-          </div>
+          {!saved && (
+            <div className="panel-foot">
+              Set one with <RallypointCommand words={`job params -- ${quote(job)} NAME VALUE`} />
+            </div>
+          )}
         </>
       )}
     </Loaded>
@@ -97,7 +100,7 @@ export function SettingList({ detail: { config, data, max_rounds_without_step } 
           { title: "Meaning", kind: "prose", cell: (name) => kMeanings[name] },
         ]}
       />
-      {config && (
+      {config && !saved && (
         <div className="panel-foot">
           Change one from Python with <Command text={`job.configure(max_nodes=${config.max_nodes})`} />
         </div>
