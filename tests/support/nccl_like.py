@@ -5,6 +5,7 @@
 - destroy_process_group() waits for the other ranks.
 
 Its flight recorder has the format of the old NCCL backend, and is off unless a variable sets its size.
+With TORCH_NCCL_ENABLE_TIMING=1, its entries get their time on the stream when they are retired.
 Import this module in a worker, and pass BACKEND to init_process_group().
 """
 
@@ -12,6 +13,7 @@ import collections
 import contextlib
 import ctypes
 import datetime
+import itertools
 import json
 import os
 import queue
@@ -42,13 +44,15 @@ class _Device:
         self._status: dict[str, dict[str, int]] = {}  # by group
         self._stream: queue.SimpleQueue[tuple[Callable[[], object], Entry]] = queue.SimpleQueue()
         self._lock = threading.Lock()
+        self._is_timed, self._record_ids = os.environ.get("TORCH_NCCL_ENABLE_TIMING") == "1", itertools.count()
+        self._durations_ms: dict[int, float] = {}  # by record id, until the entry is retired
         _native._dump_nccl_trace_json = self._dump
         _native._dump_fr_trace_json = lambda *_: b"{}"  # Gloo's own recorder would show the loss of a peer as progress.
         for target in (self._run_stream, self._watch):
             threading.Thread(target=target, daemon=True).start()
 
     def enqueue(self, run: Callable[[], object], entry: Entry) -> None:
-        entry.update(time_created_ns=time.time_ns(), state="scheduled", retired=False)
+        entry.update(record_id=next(self._record_ids), time_created_ns=time.time_ns(), state="scheduled", retired=False)
         with self._lock:
             counters = dict.fromkeys(("last_enqueued_collective", "last_completed_collective"), 0)
             self._status.setdefault(entry["process_group"][0], counters)["last_enqueued_collective"] += 1
@@ -66,9 +70,12 @@ class _Device:
         with contextlib.suppress(RuntimeError):  # A lost peer leaves the stream standing.
             while True:
                 run, entry = self._stream.get()
+                began = time.monotonic()
                 run()
                 if entry and self.has_failed:
                     return
+                if entry and self._is_timed:
+                    self._durations_ms[entry["record_id"]] = 1000 * (time.monotonic() - began)
                 entry["state"] = "completed"
 
     def _watch(self) -> None:
@@ -78,6 +85,8 @@ class _Device:
                 while self._unretired and self._unretired[0]["state"] == "completed":
                     entry = self._unretired.popleft()
                     entry["retired"] = True
+                    if self._is_timed:
+                        entry["duration_ms"] = self._durations_ms.pop(entry["record_id"])
                     self._status[entry["process_group"][0]]["last_completed_collective"] += 1
                 now = time.time_ns()
                 if any(now - entry["time_created_ns"] > entry["timeout_ms"] * 1e6 for entry in self._unretired):
@@ -167,6 +176,11 @@ class _Group(dist.ProcessGroup):
 def synchronize() -> None:
     """Stands for torch.cuda.synchronize(), and for .item() of a tensor on the device."""
     _devices[0].synchronize()
+
+
+def compute(seconds: float) -> None:
+    """Stands for kernels: the stream is busy for so long, and the CPU goes on."""
+    _devices[0]._stream.put((lambda: time.sleep(seconds), {}))
 
 
 @contextlib.contextmanager

@@ -53,10 +53,14 @@ class Training:
     def start_agent(self, name=None, named=True, **environment):
         """named: it tells the cluster this name; else it is only ours for it."""
         name = name or f"node{self.names}"
-        self.names += 1
         conf = ",".join(filter(None, [named and f"node_name={name}", self.conf]))
-        command = [PYTHON, "-m", self.main, f"--nnodes={self.nodes}", "--nproc_per_node=1", "--rdzv_backend=rallypoint",
-                   f"--rdzv_endpoint={self.endpoints}", f"--rdzv_id={self.run}", f"--rdzv_conf={conf}", "--max_restarts=50", "--monitor_interval=1",
+        options = ["--rdzv_backend=rallypoint", f"--rdzv_endpoint={self.endpoints}", f"--rdzv_id={self.run}", f"--rdzv_conf={conf}"]
+        return self.start_torchrun(name, options, environment)
+
+    def start_torchrun(self, name, options, environment, host=()):
+        """`options` choose the rendezvous. `host` is the beginning of a command that runs on another host."""
+        self.names += 1
+        command = [*host, PYTHON, "-m", self.main, f"--nnodes={self.nodes}", "--nproc_per_node=1", *options, "--max_restarts=50", "--monitor_interval=1",
                    "-t", "1", "--log_dir", str(self.directory / f"workers_{name}_{self.names}"), *self.launcher, *self.script]
         with open(self.directory / f"agent_{name}.log", "ab") as log:
             self.agents[name] = Process(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,

@@ -67,6 +67,8 @@ _OTHERS = {
     "read_timeout": "with rallypoint-embedded: seconds that a node waits for the listed hosts, if that is longer than join_timeout",
     "is_host": "with rallypoint-embedded and one host: whether this agent starts the member (default: if it runs on that host)",
     "member_dir": "with rallypoint-embedded: the place for the member's temporary folder (default: /dev/shm, or TMPDIR if that has more room)",
+    "report_dir": "with rallypoint-embedded: the folder for the job's report as HTML and JSON (default: --log_dir; without that, or with /dev/null, none is saved)",
+    "member_port": "with rallypoint-embedded and --master_addr or --node_rank: the member's port on node 0 (default: --master_port minus 1013)",
     "keep_alive_interval": "of c10d; times keep_alive_max_attempt, it can lengthen the default heartbeat_timeout",
     "keep_alive_max_attempt": "see keep_alive_interval",
 }
@@ -196,7 +198,7 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
                 raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not one of {', '.join(_CHOICES[key])}")
         elif key == "keep_alive_interval" and not str(value).strip().isdecimal():
             others[key] = _whole_number(key, math.ceil(_positive_seconds(key, value)), 65535)
-        elif key in ("master_port", "keep_alive_interval", "keep_alive_max_attempt"):
+        elif key in ("master_port", "member_port", "keep_alive_interval", "keep_alive_max_attempt"):
             others[key] = _whole_number(key, value, 65535)
         elif key == "max_rounds_without_step":
             others[key] = _whole_number(key, value, 100)

@@ -32,7 +32,7 @@ from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
 from ._agent.rank_order import topology_labels, warn_if_unlike_c10d
 from ._agent.restarts import wants_warm_restarts
-from ._agent.round_setup import RoundSetup
+from ._agent.round_setup import Master, RoundSetup
 from ._agent.slurm import shell_warning
 from ._agent.supervisor import Supervisor
 from ._agent.torch_adapter import Feature, TorchAgent, sorts_hosts_by_number
@@ -100,13 +100,15 @@ class RallypointRendezvousHandler:
         if rounds_max := options.get("max_rounds_without_step"):  # An older library refuses the key.
             settings["max_rounds_without_step"] = rounds_max
         self._options, self._embedded = options, _embedded
-        self._membership = Membership(endpoints, settings, security, options, _embedded is not None)
+        self._membership = Membership(
+            endpoints, settings, security, options, _embedded.embedding if _embedded else None
+        )
         self._agent, self._leaving = self._membership.agent, Leaving(self._membership)
+        self._static_options = torch_adapter.static_options()
         self._setup = RoundSetup(
             self._membership,
             options.get("store") == "local",
-            address,
-            options.get("master_port", 0),
+            self._chosen_master(address, max_nodes),
             _embedded.check_round if _embedded else None,
         )
         self._supervisor: Supervisor | None = None  # None if the handler is used without torch's agent
@@ -117,6 +119,12 @@ class RallypointRendezvousHandler:
             _embedded.attach(self._membership)
         torch_adapter.call_before_each_run(_introduce)
         atexit.register(self._at_exit)
+
+    def _chosen_master(self, address: str | None, max_nodes: int) -> Master:
+        if self._embedded and (static := self._embedded.settings.static):
+            return Master(static.master_addr, static.master_port, "--master_port", seen_as=static.master_addr)
+        port = (self._static_options.master_port or 0) if max_nodes == 1 else 0
+        return Master(address, self._options.get("master_port", 0), preferred_port=port if 0 < port < 2**16 else 0)
 
     def _supervise(self, agent: Any) -> None:
         if agent is None or self._torch_agent is not None:
@@ -157,6 +165,13 @@ class RallypointRendezvousHandler:
             cause = round_.previous_cause or "the round has ended"
             size = "1 node" if round_.nodes == 1 else f"{round_.nodes} nodes"
             log.warning("run %s: %s; workers restart as round %d with %s", run, cause, round_.number, size)
+        elif (
+            self._embedded is not None
+            and self._static_options.node_rank not in (None, round_.rank)
+            and round_.nodes > 1
+        ):
+            text = "run %s: this node has rank %d, because --node_rank=%d counts only without --rdzv_endpoint"
+            log.warning(text, run, round_.rank, self._static_options.node_rank)
         elif self._embedded is not None and round_.rank == 0 and not round_.previous_cause and sorts_hosts_by_number():
             warn_if_unlike_c10d(run, self._options, self._membership.call)
         self._has_started = True
@@ -268,7 +283,7 @@ def create_handler(params: Any) -> RallypointRendezvousHandler:
         )
     _warn_of_unknown_compat()
     endpoints = _native.endpoints_of(endpoints=params.endpoint or None)
-    return _new_handler(params, endpoints, str(params.run_id), dict(params.config))
+    return _new_handler(params, endpoints, str(params.run_id), params.min_nodes, dict(params.config))
 
 
 def create_embedded_handler(params: Any) -> RallypointRendezvousHandler:
@@ -276,7 +291,9 @@ def create_embedded_handler(params: Any) -> RallypointRendezvousHandler:
     _warn_of_unknown_compat()
     cluster = EmbeddedCluster(params)
     try:
-        return _new_handler(params, cluster.endpoints, cluster.settings.run, cluster.settings.conf, cluster)
+        return _new_handler(
+            params, cluster.endpoints, cluster.settings.run, cluster.settings.min_nodes, cluster.conf, cluster
+        )
     except BaseException:
         cluster.close()
         raise
@@ -290,12 +307,17 @@ def _warn_of_unknown_compat() -> None:
 
 
 def _new_handler(
-    params: Any, endpoints: list[str], run: str, conf: dict[str, Any], embedded: EmbeddedCluster | None = None
+    params: Any,
+    endpoints: list[str],
+    run: str,
+    min_nodes: int,
+    conf: dict[str, Any],
+    embedded: EmbeddedCluster | None = None,
 ) -> RallypointRendezvousHandler:
     if (workers := torch_adapter.workers_per_node()) is not None:
         conf.setdefault("local_world_size", workers)
     local_addr = getattr(params, "local_addr", None)
-    return _handler_class()(endpoints, run, params.min_nodes, params.max_nodes, local_addr, conf, _embedded=embedded)
+    return _handler_class()(endpoints, run, min_nodes, params.max_nodes, local_addr, conf, _embedded=embedded)
 
 
 def get_handler() -> Callable[[Any], RallypointRendezvousHandler]:

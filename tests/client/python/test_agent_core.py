@@ -1,12 +1,14 @@
 """The agent's core in scripted time: freezes, the hold, planned saves, a lack of nodes, and the agent's end."""
 
 import copy
+from collections.abc import Callable
 from typing import Any
 
 import pytest
 from rallypoint._agent.core import effects, events
 from rallypoint._agent.core.effects import Call, Freeze, HostsSeen, KillFrozen, ProbeHosts, Thaw
 from rallypoint._agent.core.hold import Hold
+from rallypoint._agent.core.step import State
 from rallypoint._agent.core.values import JobEnd
 from rallypoint._agent.core.workers import Phase
 from rallypoint.errors import DeadlineExceeded, FailedPrecondition, NotFound, Unavailable
@@ -166,7 +168,14 @@ def test_an_unknown_agreement_ends_the_round_and_releases_no_worker() -> None:
 def description(gone_reason: str, others: int = 1, last_round: int = 1) -> dict[str, Any]:
     rows = [{"node": {"name": "c"}, "gone_reason": gone_reason}, *[{"node": {"name": "b"}, "gone_reason": ""}] * others]
     run = {"state": "FORMING", "last_round": last_round, "config": {"min_nodes": 2, "max_nodes": 3}}
-    return {"run": run, "members": rows, "nodes_present": others}
+    return {"run": run, "members": rows, "nodes_present": others, "newest": {"seats": rows}}
+
+
+def replying(answer: Any) -> Callable[[effects.Task], Any]:
+    """`answer` is what a probe sees of members that do not answer, or what open members answer."""
+    if isinstance(answer, HostsSeen):
+        return lambda task: Unavailable("away") if isinstance(task, Call) else answer
+    return lambda task: answer if isinstance(task, Call) else HostsSeen()
 
 
 def waiting_core(are_tasks_final: bool = True) -> ScriptedCore:
@@ -189,9 +198,7 @@ def waiting_core(are_tasks_final: bool = True) -> ScriptedCore:
     ],
 )
 def test_a_job_of_slurm_tasks_fails_30_s_after_it_has_lost_too_many(answer: Any, fails: bool) -> None:
-    def reply(task: effects.Task) -> Any:
-        return Unavailable("away") if isinstance(answer, HostsSeen) and isinstance(task, Call) else answer
-
+    reply = replying(answer)
     core, patient = waiting_core(), waiting_core(are_tasks_final=False)
     core.run(30, reply)
     assert not core.state.shortage.failure
@@ -205,22 +212,61 @@ def test_dead_members_fail_the_job_although_nothing_has_ended_its_round(event: e
     core = ScriptedCore(embedded_hosts="a:29400", are_tasks_final=True)
     core.post(event)
     for seconds, seen in ((2, HostsSeen()), (34, HostsSeen(do_most_refuse=True))):
-        core.run(seconds, lambda task, seen=seen: Unavailable("away") if isinstance(task, Call) else seen)
+        core.run(seconds, replying(seen))
     assert core.state.seat.end_cause is None and core.state.shortage.failure
+    assert not core.post(events.Shutdown(error="the members are gone"))  # A call would only delay the exit.
+
+
+@pytest.mark.parametrize("answer", [description("left"), HostsSeen(do_most_refuse=True)])
+def test_a_static_job_fails_15_s_after_a_loss_but_not_before_its_first_round(answer: Any) -> None:
+    reply = replying(answer)
+    started, waiting = (ScriptedCore(embedded_hosts="a:4987", ends_with_lost_node=True) for _ in range(2))
+    started.post(BROKEN, events.WorkersGone(), events.JoinSent())
+    waiting.state = State(waiting.state.settings)
+    waiting.post(events.Joining(), events.JoinSent())
+    started.run(15, reply)
+    assert not started.state.shortage.failure
+    started.run(4, reply)
+    waiting.run(60, reply)
+    assert "--max_restarts" in started.state.shortage.failure and not waiting.state.shortage.failure
+
+
+def test_a_static_job_does_not_wait_for_a_silent_node_that_it_has_replaced() -> None:
+    answer = description("left")
+    answer["members"] = [*answer["members"], {"node": {"name": "d"}, "gone_reason": "was lost: not heard for 30 s"}]
+    core = ScriptedCore(embedded_hosts="a:4987", ends_with_lost_node=True)
+    core.post(BROKEN, events.WorkersGone(), events.JoinSent())
+    core.run(19, replying(answer))
+    assert "too few nodes are left without c" in core.state.shortage.failure
+
+
+def test_the_wait_does_not_begin_again_when_frozen_workers_may_save() -> None:
+    core = ScriptedCore(embedded_hosts="a:4987", ends_with_lost_node=True)
+    core.post(SUSPENDED)
+    core.run(17.5, replying(HostsSeen(do_most_refuse=True)))
+    assert core.state.shortage.failure and core.log.count("the job fails unless") == 1
+
+
+def test_only_an_agent_without_a_seat_gives_up_a_disputed_rank() -> None:
+    core = ScriptedCore()
+    core.post(events.RankDisputed("two agents"))
+    assert not core.state.seat.dispute
+    core.post(events.News("lost"), events.JoinSent(), events.RankDisputed("two agents"))
+    assert core.state.seat.dispute == "two agents"
 
 
 def test_a_slow_answer_does_not_restart_the_wait() -> None:
     core = waiting_core()
-    core.run(20, lambda _: description("left"))
-    core.run(3, lambda task: DeadlineExceeded("slow") if isinstance(task, Call) else HostsSeen())
-    core.run(11, lambda _: description("left"))
+    core.run(20, replying(description("left")))
+    core.run(3, replying(DeadlineExceeded("slow")))
+    core.run(11, replying(description("left")))
     assert core.state.shortage.failure
 
 
 def test_a_spare_ends_the_lack_of_nodes() -> None:
     core = waiting_core()
-    core.run(25, lambda _: description("left"))
-    core.run(25, lambda _: description("left", others=2))
+    core.run(25, replying(description("left")))
+    core.run(25, replying(description("left", others=2)))
     assert not core.state.shortage.failure
 
 

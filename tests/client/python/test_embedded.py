@@ -8,16 +8,16 @@ import pytest
 from rallypoint import InvalidArgument
 from rallypoint._agent.embedded.hosts import parse_hosts
 from rallypoint._agent.embedded.settings import Settings, read_settings
+from rallypoint._agent.torch_adapter import StaticOptions
 from torch.distributed.elastic.rendezvous import RendezvousParameters
 from torch.distributed.elastic.rendezvous.utils import parse_rendezvous_endpoint
 from training import Training
 
 
-def settings_of(endpoint: str = "a", nodes: int = 2, **conf: Any) -> Settings:
+def settings_of(endpoint: str = "a", nodes: int = 2, static: StaticOptions | None = None, **conf: Any) -> Settings:
+    params = RendezvousParameters("rallypoint-embedded", endpoint, "none", nodes, nodes, **conf)
     with contextlib.ExitStack() as resources:
-        return read_settings(
-            RendezvousParameters("rallypoint-embedded", endpoint, "none", nodes, nodes, **conf), resources
-        )
+        return read_settings(params, static or StaticOptions(), resources)
 
 
 @pytest.mark.parametrize("text", ["node_1", " a.b-c:1 ", "10.0.0.1:65535", "[::1]", "[fd00::2]:7", "fd00::2:7", "a:0"])

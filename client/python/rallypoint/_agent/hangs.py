@@ -2,7 +2,7 @@
 
 a worker stands still --> the agent suspects --> the cluster opens an inquiry --> all agents send evidence
                                                                                          |
-a worker moves again  <-- all agents log the verdict  <-- the cluster judges  <----------+
+a worker moves again  <-- one or two agents log it    <-- the cluster judges  <----------+
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from .failures import log_exception
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
 from .processes import descendants
+from .samples import Sampler
 from .victims import has_lost_peers, is_consequence, open_exception
 from .worker import Worker, observe
 
@@ -146,6 +147,7 @@ class _HangWatch:
         self._still: dict[int, float] = {}  # by rank: when the workers that stood still in that evidence had moved
         self._suspect_at = 0.0
         self._has_explained = False
+        self._sampler = Sampler(membership, workers)
         self._unseen: dict[tuple[int, bool], float] | None = {}  # see _check_probes(); None after its warning
         self._changed, self._is_stopped = threading.Event(), threading.Event()
         for target in (self._listen, self._observe):
@@ -182,6 +184,11 @@ class _HangWatch:
             self._changed.set()
             verdict = news.get("verdict")
             known = {"seen": news["inquiry"], "knows_verdict": verdict is not None}
+            if news.get("sample") is not None:
+                known["seen_sample"] = news["sample"]
+            # The node with rank 0 may have finished, so the named node speaks too.
+            if verdict is not None and self._round.rank != 0 and verdict["node"] != self._membership.name:
+                continue
             if verdict is not None and (found := repr([verdict.get(key) for key in ("kind", "rank")])) != logged:
                 logged = found
                 log.warning("run %s: a hang is suspected: %s", self._membership.run, verdict["text"])
@@ -217,16 +224,20 @@ class _HangWatch:
         now, inquiry = time.monotonic(), int(news["inquiry"]) if news else 0
         if self._membership.wants_stall_limit and not self._membership.is_frozen:
             self._check_probes(now)
+        # What workers do after a signal neither begins a hang nor ends one. The report needs the verdict as it was.
+        is_stopping = self._membership.state.workers.stopped_first and not self._membership.wants_stall_limit
         if self._membership.was_just_frozen():  # The fence has stopped them, which is no hang.
             for worker in self._workers:
                 worker.moved_at = now
         elif news is None or not inquiry:
             is_suspect = any(worker.is_visible and now - worker.moved_at >= limit for worker in self._workers)
-            if is_suspect and now >= self._suspect_at:
+            if is_suspect and now >= self._suspect_at and not is_stopping:
                 self._suspect_at = now + int(self._send(suspects=True)["retry_ms"]) / 1000
+            elif news is not None and news.get("sample") is not None:
+                self._sampler.follow(int(news["sample"]))
         elif inquiry != self._answered:
             self._give_evidence(inquiry, news["stack_bytes_max"])
-        elif self._has_hang_ended():
+        elif self._has_hang_ended() and not is_stopping:
             self._send(inquiry=inquiry, moved=True)
             self._still = {}
 

@@ -6,6 +6,7 @@ A background thread receives the news. All waits raise torch's rendezvous errors
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import secrets
 import time
 from collections.abc import Callable
@@ -38,16 +39,25 @@ from .outages import Outages
 from .round_ends import costs_restart, has_caused_end, previous_from_history
 from .slurm import is_task_of_step
 
-__all__ = ["Membership", "Message", "Round", "log"]
+__all__ = ["Embedding", "Membership", "Message", "Round", "log"]
 
 Message = dict[str, Any]  # a protobuf message as JSON
 _DESCRIBE_SECONDS = 10.0  # A waiting agent asks this often what it waits for.
 _CHECK_POLL_SECONDS = _RETURN_POLL_SECONDS = 0.25
 
 
-def _core_settings(settings: Message, options: Message, embedded_hosts: str) -> Settings:
+@dataclasses.dataclass(frozen=True)
+class Embedding:
+    """How a job with embedded members was launched."""
+
+    hosts: str
+    has_join_timeout: bool  # The user has set it.
+    waits_for_lost_nodes: bool  # So would the backend for which the command was written.
+
+
+def _core_settings(settings: Message, options: Message, embedding: Embedding | None) -> Settings:
     config, on_lost = settings["config"], options.get("on_lost")
-    is_impatient = "join_timeout_ms" not in config and read_compat() == Compat.NONE
+    is_impatient = embedding is not None and not embedding.has_join_timeout and read_compat() == Compat.NONE
     return Settings(
         run=settings["run"],
         name=settings["node"]["name"],
@@ -58,8 +68,9 @@ def _core_settings(settings: Message, options: Message, embedded_hosts: str) -> 
         join_seconds=config.get("join_timeout_ms", 600_000) / 1000,
         save_seconds=options.get("save_timeout", SAVE_SECONDS),
         reruns=options.get("restart_after_signal", True),
-        embedded_hosts=embedded_hosts,
-        are_tasks_final=bool(embedded_hosts) and is_impatient and is_task_of_step(),
+        embedded_hosts=embedding.hosts if embedding else "",
+        are_tasks_final=is_impatient and is_task_of_step(),
+        ends_with_lost_node=is_impatient and embedding is not None and not embedding.waits_for_lost_nodes,
     )
 
 
@@ -71,10 +82,10 @@ def news_of(news: Message) -> events.News:
 
 class Membership:
     def __init__(
-        self, endpoints: list[str], settings: Message, security: Security, options: Message, is_embedded: bool
+        self, endpoints: list[str], settings: Message, security: Security, options: Message, embedding: Embedding | None
     ) -> None:
         """`settings` are those of rp_agent_open. `options` are the agent's own keys of --rdzv_conf."""
-        self.settings = _core_settings(settings, options, ", ".join(endpoints) if is_embedded else "")
+        self.settings = _core_settings(settings, options, embedding)
         self.run, self.name, self.incarnation = self.settings.run, self.settings.name, self.settings.incarnation
         self.join_seconds = self.settings.join_seconds
         self.wants_stall_limit = bool(settings["config"].get("stall_ms"))
@@ -89,7 +100,7 @@ class Membership:
         self.core.execute_with(effects.Call, self._execute_call)
         self.outages = Outages(self.core, wants_roll_calls=options.get("on_lost") == "peers")
         # Embedded members do not return after the job's end.
-        self._do_spares_wait = self.settings.watches_outages and not is_embedded
+        self._do_spares_wait = self.settings.watches_outages and embedding is None
         self._outwaits_outage = False  # This node is a spare of a job that may train without the cluster.
         self._created_at = time.time()
         self._listener = start_thread("news", self._listen)
@@ -192,16 +203,21 @@ class Membership:
     def _execute_call(self, call: effects.Call) -> Message:
         return self.call(call.method, dict(call.request), call.timeout, call.needs_key or None)
 
+    @property
+    def _try_seconds(self) -> float:
+        """A try must not delay the end of a job whose members are gone."""
+        return 1.0 if self.state.shortage.are_hosts_gone else 10.0
+
     def call_patiently(self, method: str, request: Message, key: str | None = None) -> Message:
         """Repeats the call while the cluster is away, for up to join_timeout."""
         began, warn_at = time.monotonic(), 0.0
         while True:
             try:
-                return self.call(method, request, 10.0, key)
+                return self.call(method, request, self._try_seconds, key)
             except (Unavailable, DeadlineExceeded) as error:
                 silent = time.monotonic() - began
                 self._check_silence(silent, error)
-                if silent >= warn_at:
+                if silent >= warn_at and not self.state.shortage.are_hosts_gone:  # That has its own line.
                     warn_at = 2 * max(silent, 2.0)
                     self._warn_of_silence(error)
                 time.sleep(0.5)
@@ -210,7 +226,7 @@ class Membership:
         """Makes a call that the cluster answers when something happens. Waits for as long as the cluster is there."""
         while True:
             try:
-                return self.call(method, request, 10.0)
+                return self.call(method, request, self._try_seconds)
             except (Unavailable, DeadlineExceeded):
                 self.call_patiently("Rendezvous/Watch", {"run": self.run})  # is answered at once
                 time.sleep(0.05)
@@ -342,10 +358,14 @@ class Membership:
         describe_at = time.monotonic() + pause
         while True:
             seconds = _CHECK_POLL_SECONDS if self._check.is_enabled else describe_at - time.monotonic()
-            self.core.wait_for(lambda state: state.seat.join_answer or state.shortage.failure, seconds)
+            self.core.wait_for(
+                lambda state: state.seat.join_answer or state.seat.dispute or state.shortage.failure, seconds
+            )
             state = self.state
             if state.seat.join_answer is not None:
                 return state.seat.join_answer
+            if state.seat.dispute:
+                raise rendezvous_api().RendezvousError(state.seat.dispute)
             if state.shortage.failure:
                 raise rendezvous_api().RendezvousTimeoutError(state.shortage.failure)
             self._check.while_waiting()

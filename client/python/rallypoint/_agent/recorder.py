@@ -25,6 +25,18 @@ class Entry:
     peer: int | None  # a global rank
     shape: str  # empty unless all ranks must pass the same one
     is_finished: bool
+    is_first: bool = False  # of all that its recorder has ever had
+    created_ns: int = 0  # by the wall clock
+    # Its time in communication; None if that is not known. Only with gloo does it begin at `created_ns`.
+    duration_ns: int | None = None
+
+
+def _duration_ns(found: dict[str, Any], backend: str | None) -> int | None:
+    """With NCCL the times of an entry say when the CPU has queued it, and when a watchdog has looked at it."""
+    if backend != "gloo":
+        return None if found.get("duration_ms") is None else round(found["duration_ms"] * 1e6)
+    completed_ns = found.get("time_discovered_completed_ns")
+    return max(0, completed_ns - found["time_created_ns"]) if completed_ns else None
 
 
 def _entry(found: dict[str, Any], ranks: list[int]) -> Entry:
@@ -42,6 +54,9 @@ def _entry(found: dict[str, Any], ranks: list[int]) -> Entry:
         peer=ranks[int(peer)] if peer is not None and int(peer) < len(ranks) else None,
         shape=", ".join(shapes)[:100],
         is_finished=bool(found.get("retired")) or found.get("state") == "completed",
+        is_first=found.get("record_id") == 0,
+        created_ns=found.get("time_created_ns", 0),
+        duration_ns=_duration_ns(found, backend),
     )
 
 
@@ -67,6 +82,8 @@ def _finish_batches(entries: list[Entry]) -> None:
         for part in parts.pop(entry.group, []):
             is_part = entry.name == "coalesced" and (part.is_p2p or part.sequence == entry.sequence)
             part.is_finished = entry.is_finished and (is_part or entry.backend == "nccl2")
+            if is_part:
+                part.duration_ns = 0  # The entry of the batch has it.
 
 
 def entries_of(answer: Answer) -> list[Entry]:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import dataclasses
 import errno
 import itertools
 import json
@@ -81,24 +82,27 @@ def _allow_descriptors(count: int) -> None:
             resource.setrlimit(resource.RLIMIT_NOFILE, (count if hard < 0 else min(count, hard), hard))
 
 
+@dataclasses.dataclass(frozen=True)
+class Master:
+    """What the user has chosen. The rest is chosen here."""
+
+    address: str | None = None  # This and the ports apply if this node gets rank 0.
+    port: int = 0
+    port_option: str = "--rdzv_conf: master_port"
+    preferred_port: int = 0  # Another one is taken if it is not free.
+    seen_as: str = ""  # MASTER_ADDR on this node, whatever rank 0 offers
+
+
 class RoundSetup:
     def __init__(
-        self,
-        membership: Membership,
-        is_local: bool,
-        address: str | None,
-        port: int,
-        check_round: Callable[[], None] | None = None,
+        self, membership: Membership, is_local: bool, master: Master, check_round: Callable[[], None] | None = None
     ) -> None:
-        """`address` and `port` apply if this node gets rank 0. With None and 0 they are chosen here.
-
-        No workers of a round start before `check_round` has returned on all its nodes.
-        """
+        """No workers of a round start before `check_round` has returned on all its nodes."""
         self._check_round = check_round
         self._aliases: list[str] = []  # of the address that rank 0 offers
         self.has_older_agents = False  # The round may have agents with the plug-in of release 0.1.0.
         self._is_uniform = False  # All its agents have the same PyTorch and the same gloo switches.
-        self._membership, self._is_local, self._address, self._fixed_port = membership, is_local, address, port
+        self._membership, self._is_local, self._master = membership, is_local, master
         self._own: LoggingPort | None = None
         self._shared: LoggingPort | None = None
         self._peer_store: Any = None  # PyTorch's own TCPStore, on rank 0
@@ -179,10 +183,10 @@ class RoundSetup:
     def _offer(self, round_: Round) -> tuple[str, int] | None:
         if not self._worker_serves or round_.rank != 0:
             return self._open_shared(round_)
-        port = self._fixed_port or next(_free_blocks(), 0)
+        port = self._master.port or next(filter(_is_free, self._free_ports(0)), 0)
         if not port:
             raise Unavailable("no block of ports for MASTER_PORT is free; set master_port in --rdzv_conf")
-        return self._address or reachable_address(self._membership.native.endpoints), port
+        return self._master.address or reachable_address(self._membership.native.endpoints), port
 
     def _open_shared(self, round_: Round) -> tuple[str, int] | None:
         """Takes a new port in each round, so that a late worker of the last round cannot reach the new keys."""
@@ -202,21 +206,27 @@ class RoundSetup:
         _allow_descriptors(512 + _CONNECTIONS_PER_WORKER * round_.world_size)
         self._shared = self._listen_for_all(last_port)
         self._shared.begin(round_.attempt)
-        return self._address or reachable_address(self._membership.native.endpoints), self._shared.port
+        return self._master.address or reachable_address(self._membership.native.endpoints), self._shared.port
 
     def _listen_for_all(self, last_port: int) -> LoggingPort:
-        if self._fixed_port:
+        if self._master.port:
             try:
-                return self._listen(self._fixed_port, all_interfaces=True)
+                return self._listen(self._master.port, all_interfaces=True)
             except Unavailable as error:
+                cause = str(error).partition(";")[0]  # The library's advice is for its own callers.
                 raise Unavailable(
-                    f"--rdzv_conf: master_port={self._fixed_port}: {error}; choose another port"
+                    f"{self._master.port_option}={self._master.port}: {cause}; choose another port"
                 ) from None
-        for first in _free_blocks():
-            if first != last_port:
-                with contextlib.suppress(Unavailable):  # Another process was faster.
-                    return self._listen(first, all_interfaces=True)
+        for port in self._free_ports(last_port):
+            with contextlib.suppress(Unavailable):  # Another process was faster.
+                return self._listen(port, all_interfaces=True)
         return self._listen(all_interfaces=True)
+
+    def _free_ports(self, last_port: int) -> Iterator[int]:
+        """The preferred one may be taken."""
+        if self._master.preferred_port:
+            yield self._master.preferred_port
+        yield from (first for first in _free_blocks() if first != last_port)
 
     def _meet(self, round_: Round, offer: tuple[str, int] | None) -> tuple[str, int] | None:
         """Waits for all agents, since one may have died while the round formed. Returns what rank 0 offers."""
@@ -226,7 +236,7 @@ class RoundSetup:
         # Agents that are alike count under the same key.
         count_key = _encoded(f"rallypoint/agents/{_torch_versions.version()}/{json.dumps(self._user_switches)}")
         if round_.rank == 0:
-            aliases = aliases_of(offer[0], membership.native.endpoints) if offer and not self._address else []
+            aliases = aliases_of(offer[0], membership.native.endpoints) if offer and not self._master.address else []
             value = _encoded(json.dumps(offer and [*offer, aliases]))  # Older agents read only the first two.
             request = {**table, "operation": "STORE_SET", "keys": [master_key], "values": [value]}
             membership.call_patiently("Store/Call", request)
@@ -249,8 +259,8 @@ class RoundSetup:
         self._is_uniform = have_met and int(count or 0) == round_.nodes
         self.has_older_agents = not have_met or int(total or 0) != round_.nodes
         found = json.loads(master or "null")
-        self._aliases = found[2] if found and found[2:] else []
-        return (found[0], found[1]) if found else None
+        self._aliases = found[2] if found and found[2:] and not self._master.seen_as else []
+        return (self._master.seen_as or found[0], found[1]) if found else None
 
     def _meet_peers(self, round_: Round, master: tuple[str, int] | None, last_port: int) -> Place | None:
         """Returns where the roll calls are held, or None if this round has none."""
@@ -262,7 +272,7 @@ class RoundSetup:
         request = {"run": membership.run, "attempt": round_.attempt, "keys": [_encoded(_ROLL_CALL_KEY)]}
         if round_.rank != 0:
             values = membership.hold("Store/Call", {**request, "operation": "STORE_GET"})["values"]
-            return Place(*json.loads(base64.b64decode(values[0]))[:3])
+            return Place(master[0], *json.loads(base64.b64decode(values[0]))[1:3])
         self._peer_store = self._serve_peers(last_port)
         place = Place(master[0], self._peer_store.port, f"{_ROLL_CALL_KEY}/{secrets.token_hex(8)}")
         request.update(operation="STORE_SET", values=[_encoded(json.dumps(place))])
@@ -274,8 +284,7 @@ class RoundSetup:
             return _torch_versions.serve(0)
         self._shared.close()
         self._shared = None
-        free = itertools.chain((first for first in _free_blocks() if first != last_port), [0])
-        for port in [self._fixed_port] if self._fixed_port else free:
+        for port in [self._master.port] if self._master.port else itertools.chain(self._free_ports(last_port), [0]):
             try:
                 return _torch_versions.serve(port)
             except RuntimeError as error:

@@ -7,6 +7,7 @@ cannot import this module, and works without any of its names, so those are only
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import enum
 import functools
 import logging
@@ -14,15 +15,17 @@ import os
 import pkgutil
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from .._torch_versions import lacks_libuv, version
+from .._worker.compat import Compat, read_compat
 from ..errors import FailedPrecondition
 
 log = logging.getLogger("rallypoint.torchrun")
 
 Method = Callable[..., Any]
+MASTER_ADDR, MASTER_PORT = "127.0.0.1", 29500  # the defaults of torchrun's options
 _ELASTIC = "torch.distributed.elastic"
 _API = f"{_ELASTIC}.agent.server.api:"
 _PROCESSES = f"{_ELASTIC}.multiprocessing.api:"
@@ -143,14 +146,64 @@ def workers_per_node() -> int | None:
     return getattr(_find_in_callers("torch.distributed.launcher.api:LaunchConfig"), "nproc_per_node", None)
 
 
+def _variables_of(module: str, function: str) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
+    """Returns the local and the global variables of a caller. With `python -m`, its module is not imported by name."""
+    frame = sys._getframe().f_back
+    while frame is not None:
+        if frame.f_code.co_name == function and getattr(frame.f_globals.get("__spec__"), "name", "") == module:
+            return frame.f_locals, frame.f_globals
+        frame = frame.f_back
+    return {}, {}
+
+
+def given_log_dir() -> str | None:
+    """Returns torchrun's --log_dir. Its LaunchConfig does not tell that from a temporary folder."""
+    return getattr(_variables_of("torch.distributed.run", "run")[0].get("args"), "log_dir", None)
+
+
+@dataclasses.dataclass(frozen=True)
+class StaticOptions:
+    """The options that torchrun passes only to its backend `static`. None stands for one that was not given."""
+
+    node_rank: int | None = None
+    master_addr: str | None = None
+    master_port: int | None = None
+    max_restarts: int = 0
+
+
+def static_options() -> StaticOptions:
+    """Reads the arguments of torch.distributed.run.run(), which torch.distributed.launch and Accelerate call too.
+
+    Jobs for release 0.4.0 have none of them.
+    """
+    variables, names = _variables_of("torch.distributed.run", "run")
+    if (args := variables.get("args")) is None or "get_args_parser" not in names or read_compat() != Compat.NONE:
+        return StaticOptions()
+    own_words = sys.argv[1 : len(sys.argv) - len(getattr(args, "training_script_args", ()))]
+    options = {word[2:].partition("=")[0].replace("-", "_") for word in own_words if word.startswith("--")} - {""}
+
+    def number(name: str, default: int) -> int | None:
+        value = int(getattr(args, name, None) or 0)  # Accelerate passes texts.
+        is_named = f"PET_{name.upper()}" in os.environ or any(name.startswith(option) for option in options)
+        return value if value != default or is_named else None
+
+    # An address that somebody has given is another object than the default, even if it is equal to it.
+    address, default = getattr(args, "master_addr", None), names["get_args_parser"]().get_default("master_addr")
+    has_address = "PET_MASTER_ADDR" in os.environ or address is not default
+    return StaticOptions(
+        node_rank=number("node_rank", 0),
+        master_addr=address if has_address and address not in ("", "None") else None,
+        master_port=number("master_port", MASTER_PORT),
+        max_restarts=int(getattr(args, "max_restarts", 0)),
+    )
+
+
 def launched_command() -> list[str] | None:
     """Returns the script and its arguments, without the interpreter. With None, torch's launcher is not the caller."""
-    code, frame = _find("torch.distributed.launcher.api:launch_agent.__code__"), sys._getframe().f_back
-    while frame is not None and frame.f_code is not code:
-        frame = frame.f_back
-    if frame is None or not {"entrypoint", "args"} <= frame.f_locals.keys():
+    variables, _ = _variables_of("torch.distributed.launcher.api", "launch_agent")
+    if not {"entrypoint", "args"} <= variables.keys():
         return None
-    entry, words = frame.f_locals["entrypoint"], [_as_word(value) for value in frame.f_locals["args"]]
+    entry, words = variables["entrypoint"], [_as_word(value) for value in variables["args"]]
     name = entry if isinstance(entry, str) else getattr(entry, "__qualname__", _as_word(entry))
     if name == os.environ.get("PYTHON_EXEC", sys.executable) and words[:1] == ["-u"]:
         return words[1:]

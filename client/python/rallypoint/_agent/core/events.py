@@ -57,6 +57,13 @@ class JoinSent(Event):
 
 
 @dataclass(frozen=True)
+class RankDisputed(Event):
+    """Another living agent has the --node_rank of this one."""
+
+    text: str
+
+
+@dataclass(frozen=True)
 class Seated(Event):
     """The agent takes the seat that the news "joined" has brought."""
 

@@ -41,8 +41,10 @@ class Outcome:
         remark = "; its planned save was not completed" if self.has_missed_save else ""
         return Leave("its agent was stopped or has exited" + remark, _SIGNAL_LEAVE_SECONDS)
 
-    def take(self, event: events.Event, turn: Turn, seat: Seat, fence: Fence, phase: Phase) -> None:
-        """`phase` is the one before the event."""
+    def take(
+        self, event: events.Event, turn: Turn, seat: Seat, fence: Fence, phase: Phase, are_hosts_gone: bool
+    ) -> None:
+        """`phase` is the one before the event. If the listed hosts are gone, nobody can be told of an end."""
         if isinstance(event, events.News) and event.what == "joined" and not self.has_left:
             self.work, self.must_rerun = Work.RUNNING, False
         elif isinstance(event, events.WorkIsOver):
@@ -68,7 +70,7 @@ class Outcome:
         elif isinstance(event, events.Leaving) and not self.has_left:
             self.has_left = True
             turn.do(SendLeave())
-        elif isinstance(event, events.Shutdown) and phase not in (Phase.NEW, Phase.CLOSED):
+        elif isinstance(event, events.Shutdown) and phase not in (Phase.NEW, Phase.CLOSED) and not are_hosts_gone:
             self._report_end(event, turn, seat)
 
     def _take_finish_answer(self, answer: events.FinishAnswered, turn: Turn, fence: Fence) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from .events import EndRound, Event, JoinSent, News, Seated
+from .events import EndRound, Event, JoinSent, News, RankDisputed, Seated
 from .values import Round
 
 _DEFAULT_CAUSES = {"closed": "the run was closed"}
@@ -20,6 +20,7 @@ class Seat:
     newcomers: int = 0  # nodes for which the workers should restart
     has_seat: bool = False  # The next round waits for this node.
     is_closed: bool = False
+    dispute: str = ""  # set if this agent must give up its join; one that has a seat goes on
 
     def is_over(self, round_: Round) -> bool:
         return self.end_cause is not None or round_.serial != self.serial
@@ -31,6 +32,8 @@ class Seat:
             self.join_answer, self.is_waiting = None, True
         elif isinstance(event, Seated):
             self._sit_down(event)
+        elif isinstance(event, RankDisputed) and not self.has_seat:
+            self.dispute = event.text
         elif isinstance(event, EndRound) and not self.is_over(event.round):
             self.end_cause = event.cause
 
@@ -48,7 +51,7 @@ class Seat:
 
     def _sit_down(self, event: Seated) -> None:
         assert self.join_answer is not None and self.join_answer.seat is not None
-        round_, self.has_seat = self.join_answer.seat["round"], True
+        round_, self.has_seat, self.dispute = self.join_answer.seat["round"], True, ""
         self.round = Round(
             serial=self.serial,
             number=int(round_["number"]),

@@ -10,7 +10,7 @@ from . import events
 from .effects import Effect, Freeze, KillFrozen, Thaw
 from .fence import Fence
 from .hold import Hold, RoundHold
-from .hosts import Hosts
+from .hosts import Hosts, Members
 from .outage import Outage
 from .outcome import Outcome
 from .roll_call import Mark, Work
@@ -129,10 +129,9 @@ def _take(state: State, event: events.Event, turn: Turn) -> None:
     state.hold.take(event, turn, seat, fence, state.hosts)
     has_notice = outcome.has_notice or state.has_heard_notice
     state.save.take(event, Around(turn, seat, fence, state.outage, has_notice, outcome.has_left))
-    state.shortage.take(
-        event, turn, seat, outcome.has_left, fence.frozen_since is not None or outcome.work == Work.ENDED
-    )
-    outcome.take(event, turn, seat, fence, phase)
+    has_no_work = fence.frozen_since is not None or state.hosts.members == Members.DEAD or outcome.work == Work.ENDED
+    state.shortage.take(event, turn, seat, outcome.has_left, has_no_work)
+    outcome.take(event, turn, seat, fence, phase, state.shortage.are_hosts_gone)
 
 
 def _signals(before: State, after: State, event: events.Event, now: float) -> list[Effect]:

@@ -25,6 +25,7 @@ class Settings:
     reruns: bool = True  # restart_after_signal
     embedded_hosts: str = ""  # as in --rdzv_endpoint; empty for a cluster
     are_tasks_final: bool = False  # Nobody starts an agent of this job again.
+    ends_with_lost_node: bool = False  # The command was written for a backend that replaces no node.
 
 
 @dataclasses.dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 cluster    is all that the handler sees: the start before the first join, and the end after the agent has left
 settings   reads the options of a command that was written for c10d, and refuses those that cannot be honoured
+static     reads those of a command that has --master_addr and --node_rank; rank_claim gives each rank to one agent
 hosts      parses --rdzv_endpoint, and finds out whether a host is this machine
 host_file  finds the host through a shared file, for c10d's store_type=file
 keeper     chooses this agent's member, and starts it again if it ends
@@ -11,7 +12,7 @@ launch     keeps two launches apart; launch_rule decides, and commands has the h
 presence   tells the hosts which agents still need them; presence_keys reads that
 lost_hosts looks at the hosts when their members do not answer
 departure  decides how long a member outlasts its own node's work
-report     the lines at the job's end
+report     prints the job's report at its end, and keeps its files fresh
 
 server/common/config/embedded.h has the rules of the members themselves.
 """

@@ -19,6 +19,7 @@ from .hosts import MEMBER_PREFIX, Host
 from .keeper import Keeper
 from .launch import Launch, OtherLaunch
 from .presence_keys import hosting_runs
+from .rank_claim import RankClaim
 from .settings import Settings
 
 _CALL_SECONDS = 2.0
@@ -52,6 +53,10 @@ class Arrival:
         self._keeper: Keeper | None = None
         self._command = command
         self._launches: dict[tuple[Host, ...], Launch] = {}  # A shared file may name several hosts in turn.
+        self.rank_claim: RankClaim | None = None
+        if settings.static:
+            name = settings.conf.get("node_name") or settings.local_address or socket.gethostname()
+            self.rank_claim = RankClaim(self._launch().client, settings.run, settings.static, name)
 
     def wait(self) -> tuple[Keeper, Launch]:
         """Raises one of torch's rendezvous errors when the time is over, or as soon as the wait is in vain."""
@@ -100,7 +105,7 @@ class Arrival:
         if self.settings.host_file and not self.settings.is_host:  # The last answer may be of an earlier launch.
             host, is_host = find_host(self.settings.host_file, self.settings.local_address, self._resources)
             self.settings, self._keeper = dataclasses.replace(self.settings, hosts=[host], is_host=is_host), None
-        answers = {host: _ask(host, self.settings.hosts) for host in self.settings.hosts}
+        answers = {host: _ask(host, self.settings) for host in self.settings.hosts}
         has_leader = any(answer.has_leader for answer in answers.values())
         if objection := max(answer.objection for answer in answers.values()):
             if self._keeper is not None and not has_leader and any(answer.has_ended for answer in answers.values()):
@@ -127,10 +132,12 @@ class Arrival:
 
     def _find_other_launch(self) -> str:
         try:
-            if obstacle := self._launch().find_obstacle():
-                return obstacle
-            # An old launch may have given way just now, and its members end next.
-            return _ended_launch(self._launch().client, hosting_runs(self._launch().client))
+            return (
+                self._launch().find_obstacle()
+                # An old launch may have given way just now, and its members end next.
+                or _ended_launch(self._launch().client, hosting_runs(self._launch().client))
+                or (self.rank_claim.find_obstacle() if self.rank_claim else "")
+            )
         except (*_TRANSIENT, NotFound) as error:  # New members do not know a lease of the last ones.
             return f"the members do not answer: {error}"
         except RallypointError:  # A member that refuses keys may still serve the job.
@@ -139,6 +146,14 @@ class Arrival:
     def _advice(self, keeper: Keeper) -> str:
         if self.settings.host_file:
             return "That host has written its name to the shared file; --local_addr sets another one"
+        if static := self.settings.static:
+            if not static.node_rank:
+                return "This agent has --node_rank=0, so --master_addr must lead to this machine"
+            return (
+                f"This agent has --node_rank={static.node_rank}. The one with 0 starts the member, if it has "
+                f"this backend too. Port {static.member_port} must be open there, besides "
+                f"--master_port={static.master_port}; {self.settings.port_option} chooses another one for all nodes"
+            )
         if len(self.settings.hosts) > 1:
             text = "The first start needs an agent of this job on each host of --rdzv_endpoint"
         elif keeper.own is not None:
@@ -150,12 +165,12 @@ class Arrival:
         return text if keeper.is_listed else f"{text}. This machine is {socket.gethostname()}, which is not listed"
 
 
-def _ask(host: Host, hosts: list[Host]) -> _Answer:
+def _ask(host: Host, settings: Settings) -> _Answer:
     if connection_error := host.connection_error():
         return _Answer(connection_error)
     with Client(str(host), timeout=_CALL_SECONDS, use_environment=False) as client:
         try:
-            if objection := _other_list(_member_names(client, host), host, hosts):
+            if objection := _other_list(_member_names(client, host, settings.port_option), host, settings.hosts):
                 return _Answer(objection=objection)
             status = client.status()
             if not int(status["raftAppliedIndex"]):  # A read would wait for the cluster's data.
@@ -164,10 +179,11 @@ def _ask(host: Host, hosts: list[Host]) -> _Answer:
             ended = _ended_launch(client, owners)
             return _Answer(objection=ended, has_ended=bool(ended), has_leader=has_leader, owners=owners)
         except RallypointError:
-            return _Answer(call_error=f"{host} is open, but no member answers; another program may use that port")
+            text = f"{host} is open, but no member answers; another program may use that port ({settings.port_option})"
+            return _Answer(call_error=text)
 
 
-def _member_names(client: Client, host: Host) -> set[str]:
+def _member_names(client: Client, host: Host, option: str) -> set[str]:
     try:
         names = {member["name"] for member in client.members()}
     except _TRANSIENT:
@@ -176,7 +192,7 @@ def _member_names(client: Client, host: Host) -> set[str]:
         names = set()
     if not names or not all(name.startswith(MEMBER_PREFIX) for name in names):
         raise rendezvous_api().RendezvousConnectionError(
-            f"--rdzv_endpoint: port {host.port} on {host.name} is in use by a server that is not an embedded member; "
+            f"{option}: port {host.port} on {host.name} is in use by a server that is not an embedded member; "
             "choose another port, or use --rdzv_backend=rallypoint if it is your cluster"
         )
     return names

@@ -12,16 +12,16 @@ from typing import Any
 from ...client import Client
 from ...errors import RallypointError
 from ..core.effects import ProbeHosts
-from ..membership import Membership, log
+from ..membership import Embedding, Membership, log
 from ..saves import ignoring_repeats
-from ..torch_adapter import launched_command, signal_errors, signal_of
+from ..torch_adapter import launched_command, signal_errors, signal_of, static_options
 from .arrival import Arrival
 from .commands import command_text
 from .departure import Departure, Stay
 from .lost_hosts import LostHosts
 from .presence import Presence
 from .presence_keys import count_staying_hosts, hosting_runs
-from .report import print_report
+from .report import Reporter
 from .settings import read_settings
 
 _CALL_SECONDS = 1.5
@@ -52,25 +52,54 @@ class EmbeddedCluster:
         with contextlib.ExitStack() as resources:
             words = launched_command()
             command = None if words is None else command_text(words)
-            arrival = Arrival(read_settings(params, resources), command, resources, self._may_claim)
+            settings = read_settings(params, static_options(), resources)
+            if settings.static:
+                text = "run %s: --node_rank and --master_addr are used, whatever torchrun warns. The member is at %s"
+                log.warning(text, settings.run, settings.static.host)
+            arrival = Arrival(settings, command, resources, self._may_claim)
             keeper, self._launch = arrival.wait()
             self._keeper = keeper
             self.settings, self._uses_other_job = arrival.settings, bool(arrival.other_owners)
+            self._claim = arrival.rank_claim
+            self.conf = {**self.settings.conf, **({"node_name": self._claim.name} if self._claim else {})}
             self.endpoints = [str(host) for host in self.settings.hosts]
             self._client = resources.enter_context(Client(self.endpoints, timeout=_CALL_SECONDS, use_environment=False))
-            self._presence = Presence(self._client, self.settings.run, lambda: keeper.own is not None, self._launch)
+            self._presence = Presence(
+                self._client, self.settings.run, lambda: keeper.own is not None, self._launch, self._claim
+            )
             resources.callback(self._presence.close)
             resources.enter_context(_restoring("RALLYPOINT_ENDPOINTS"))  # The agent sets it for its workers.
             self._resources = resources.pop_all()
 
+    @property
+    def embedding(self) -> Embedding:
+        static = self.settings.static
+        return Embedding(
+            hosts=", ".join(self.endpoints),
+            has_join_timeout=self.settings.has_join_timeout,
+            waits_for_lost_nodes=static is None or static.has_restarts,
+        )
+
     def attach(self, membership: Membership) -> None:
         self._membership = membership
+        self._reporter = Reporter(self._client, self.settings, membership, self._is_reporter, self._uses_other_job)
+        self._resources.callback(self._reporter.close)
         self._launch.note_incarnation(membership.incarnation)
         membership.core.execute_with(ProbeHosts, LostHosts(membership, self.settings.hosts, self._keeper).probe)
+        if self._claim is not None:
+            self._claim.attach(membership)
 
     def check_round(self) -> None:
-        """Raises torch's RendezvousError if this agent must leave its new seat to another launch."""
+        """Raises torch's RendezvousError if this agent must leave its new seat to another launch or rank."""
         self._launch.check_round()
+        if self._claim is not None:
+            self._claim.check_round()
+
+    def _is_reporter(self) -> bool:
+        """Each listed host has the report, because any of them may be lost, and their folders need not be shared."""
+        membership = self._membership
+        has_rank_0 = membership is not None and bool(membership.round.number) and membership.round.rank == 0
+        return self._keeper.own is not None or (self._uses_other_job and has_rank_0)
 
     def _may_claim(self) -> bool:
         """A new, single member does not know that the job has ended. So spares there would run it again."""
@@ -87,7 +116,7 @@ class EmbeddedCluster:
         self._is_closing = True
         with self._resources:
             if self._membership is None or self._keeper.own is None:
-                self._leave_as_guest()
+                self._leave_as_guest(signal_number)
                 return
             # One of several hosts exits after an error, so that its scheduler can start it again.
             if not signal_number and (not has_failed or len(self.endpoints) == 1):
@@ -104,12 +133,14 @@ class EmbeddedCluster:
         departure = Departure(self._client, self.settings.hosts, membership.run, membership.incarnation)
         seconds = math.inf if stay == Stay.FOR_JOB else self.settings.save_seconds + _AFTER_SAVE_SECONDS
         if (others := departure.wait_for_workers(stay, seconds)) is None:
+            self._reporter.report_without_quorum(str(self._keeper.own))
             return
+        self._reporter.close()  # A save in the background could replace the last one of another host.
         client = self._resources.enter_context(
             Client(self.endpoints, timeout=_LAST_CALL_SECONDS, use_environment=False)
         )
         if not others.are_present:
-            print_report(client, membership.run)
+            self._reporter.report(client, signal_number)
         self._presence.leave()
         with contextlib.suppress(RallypointError):
             if others.is_closed or (others.are_present and self._ends_job(client, membership, signal_number)):
@@ -121,7 +152,7 @@ class EmbeddedCluster:
         """Decides about agents that still wait, if the quorum ends with this member."""
         if 2 * count_staying_hosts(client, membership.run) > len(self.endpoints):
             return False
-        print_report(client, membership.run)
+        self._reporter.report(client, signal_number)
         # A scheduler may bring this host back. A person starts another command, which those agents must not join.
         if signal_number not in _TERMINAL_SIGNALS:
             log.warning("run %s: other agents still wait, and will join the next launch with this id", membership.run)
@@ -130,10 +161,11 @@ class EmbeddedCluster:
         client.call("/rallypoint.v1.Rendezvous/Close", request, repeatable=True)
         return True
 
-    def _leave_as_guest(self) -> None:
+    def _leave_as_guest(self, signal_number: int | None) -> None:
         membership = self._membership
-        if membership is not None and membership.is_closed and membership.round.number and membership.round.rank == 0:
+        if membership is not None and membership.round.number and membership.round.rank == 0:
             with contextlib.suppress(RallypointError):
-                if membership.run not in hosting_runs(self._client):
-                    print_report(self._client, membership.run)
+                may_be_last = membership.is_closed or (signal_number and self._uses_other_job)
+                if may_be_last and membership.run not in hosting_runs(self._client):
+                    self._reporter.report(self._client, signal_number)
         self._presence.leave()

@@ -13,8 +13,8 @@ from ...errors import InvalidArgument
 MEMBER_PREFIX = "embedded-"
 REFUSED = "connection refused"
 _DEFAULT_PORT = 29400  # as in c10d
-_CLUSTER_PORT = 2379
-_PORT_MAX = 65535
+CLUSTER_PORT = 2379
+PORT_MAX = 65535
 _CONNECT_SECONDS = 1.0
 
 
@@ -22,6 +22,7 @@ _CONNECT_SECONDS = 1.0
 class Host:
     name: str
     port: int
+    is_public: bool = False  # Its member serves other machines even if this agent calls it localhost.
 
     def __str__(self) -> str:
         return f"[{self.name}]:{self.port}" if ":" in self.name else f"{self.name}:{self.port}"
@@ -43,7 +44,8 @@ class Host:
 
     @property
     def listener(self) -> Host:
-        return self if self.is_loopback else Host("0.0.0.0", self.port)  # A member adds IPv6 to that.
+        is_private = self.is_loopback and not self.is_public
+        return self if is_private else Host("0.0.0.0", self.port)  # A member adds IPv6 to that.
 
     def connection_error(self) -> str:
         """Returns an empty text if the port is open."""
@@ -58,6 +60,13 @@ class Host:
         return ""
 
 
+def is_host_name(text: str) -> bool:
+    """An IPv6 address has no brackets here."""
+    with contextlib.suppress(ValueError):
+        return bool(ipaddress.ip_address(text))
+    return bool(re.fullmatch(r"[\w.-]+", text))
+
+
 def _mistake(text: str) -> InvalidArgument:
     return InvalidArgument(f"--rdzv_endpoint: {text}")
 
@@ -68,8 +77,8 @@ def _parse_host(text: str) -> Host:
     bare = text.removeprefix("http://").removeprefix("tcp://").rstrip("/")
     # As in c10d, the last colon of an address without brackets begins the port.
     found = re.fullmatch(r"(\[[\w.:]+\]|[\w.-]+)()", bare) or re.fullmatch(r"(\[[\w.:]+\]|[\w.:-]+):([0-9]{1,5})", bare)
-    if not found or found[1].endswith(":") or int(found[2] or 0) > _PORT_MAX:
-        raise _mistake(f"{text!r} is not HOST, HOST:PORT or [IPV6]:PORT, with a port up to {_PORT_MAX}")
+    if not found or found[1].endswith(":") or int(found[2] or 0) > PORT_MAX:
+        raise _mistake(f"{text!r} is not HOST, HOST:PORT or [IPV6]:PORT, with a port up to {PORT_MAX}")
     return Host(found[1].strip("[]"), int(found[2] or _DEFAULT_PORT))
 
 
@@ -80,7 +89,7 @@ def parse_hosts(endpoint: str) -> list[Host]:
         reason = "two would stop when either is lost" if len(hosts) == 2 else "the other nodes need not be listed"
         raise _mistake(f"it lists {len(hosts)} hosts; list one, three or five, because {reason}")
     ports = [*hosts, *(host.peer for host in hosts)] if len(hosts) > 1 else hosts
-    if any(host.port == _CLUSTER_PORT for host in ports):
+    if any(host.port == CLUSTER_PORT for host in ports):
         raise _mistake(
             "port 2379 is that of a cluster, and no embedded member may take its place; "
             "use --rdzv_backend=rallypoint for that cluster, or choose another port"
@@ -92,8 +101,8 @@ def parse_hosts(endpoint: str) -> list[Host]:
 
 def _check_several(hosts: list[Host]) -> None:
     for host in hosts:
-        if host.port in (0, _PORT_MAX):
-            raise _mistake(f"{host}: each of several hosts needs a fixed port from 1 to {_PORT_MAX - 1}")
+        if host.port in (0, PORT_MAX):
+            raise _mistake(f"{host}: each of several hosts needs a fixed port from 1 to {PORT_MAX - 1}")
         if hosts.count(host) > 1:
             raise _mistake(f"it lists {host} twice")
         if host.peer in hosts:

@@ -90,7 +90,7 @@ class Keeper:
         with self._lock:
             if self._is_stopped.is_set():
                 return None
-            check_ports(self.own, self._settings.hosts)
+            check_ports(self.own, self._settings.hosts, self._settings.port_option)
             if self._folder is None or not keeps_data or not os.path.exists(self._folder.data_dir):
                 self._remove_folder()
                 self._folder = Folder(self._settings.member_dir)

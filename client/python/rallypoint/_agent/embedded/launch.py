@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import logging
 import secrets
 import socket
 import threading
@@ -65,8 +66,10 @@ class Launch:
         """With None, the command is unknown, and this agent is never separated."""
         self.client, self._settings, self._text = client, settings, command if read_compat() == Compat.NONE else None
         self._prefix, self._name = f"rallypoint/embedded/launches/{settings.run}\0", secrets.token_hex(8)
-        self._mark = node_name.claim(f"launch/{self._name}")  # Unlike a lease, it ends with the process.
-        self._host_key = f"launches/{settings.run}/{sorted(map(str, settings.hosts))}"
+        # Agents with different values of --node_rank are never rivals, so each rank counts as a host of its own.
+        self._place = f"{settings.static.node_rank}/" if settings.static else ""
+        self._mark = node_name.claim(f"launch/{self._place}{self._name}")  # Unlike a lease, it ends with the process.
+        self._host_key = f"launches/{self._place}{settings.run}/{sorted(map(str, settings.hosts))}"
         self._host_mark: socket.socket | None = None  # The first admitted agent of a host has it.
         self.excused_seconds = 0.0  # The wait for the rest of a launch does not count against a timeout.
         self._has_companion = False
@@ -149,7 +152,8 @@ class Launch:
                 is_before_own = False
                 continue
             said = json.loads(item.value)
-            is_here, is_earlier = node_name.is_held(f"launch/{name}"), is_before_own or bool(said["incarnation"])
+            is_here = node_name.is_held(f"launch/{self._place}{name}")
+            is_earlier = is_before_own or bool(said["incarnation"])
             others.append(
                 Agent(command, **{key: said[key] for key in _SAID_FIELDS}, is_here=is_here, is_earlier=is_earlier)
             )
@@ -166,6 +170,8 @@ class Launch:
             job = job_of(self.client.call("/rallypoint.v1.Rendezvous/Describe", request, repeatable=True), time.time())
         except NotFound:
             job = Job(self._settings.min_nodes)
+        if self._settings.static and not job.seats:  # Such nodes often differ in their arguments, and come one by one.
+            job = dataclasses.replace(job, is_new=True)
         scene = Scene(self._own.command, self._settings.max_nodes, others, job, "" in known, frozenset(known - {""}))
         return dataclasses.replace(scene, has_guests=has_guests(self.client, self._settings.run))
 
@@ -188,11 +194,12 @@ class Launch:
             return ""
         if step == Step.FAIL:
             state = "serves another job, and waits" if scene.has_guests else "may still be saving"
+            option = "--master_port" if self._settings.static else "port in --rdzv_endpoint"
             raise OtherLaunch(
                 f"job {run} at this endpoint {'still runs' if scene.can_job_go_on else state} with "
                 f"{_OTHER_COMMAND}, and has an agent on {'this host' if scene.rivals else 'a host of this launch'}; "
-                "stop that job or wait for its end, or give this one another port in --rdzv_endpoint. "
-                "If both commands belong to one job, set RALLYPOINT_COMPAT=0.4"
+                f"stop that job or wait for its end, or give this one another {option}"
+                + ("" if self._settings.static else ". If both commands belong to one job, set RALLYPOINT_COMPAT=0.4")
             )
         if step == Step.CLOSE_OLD_LAUNCH:
             reason = f"it had too few nodes, and gave way to a launch with {_OTHER_COMMAND} on {socket.gethostname()}"
@@ -218,7 +225,7 @@ class Launch:
 
     def _warn_of_difference(self) -> None:
         text = "run %s: the commands differ: other agents of this job have %s. A separate job needs another port"
-        log.warning(text, self._settings.run, _OTHER_COMMAND)
+        log.log(logging.INFO if self._settings.static else logging.WARNING, text, self._settings.run, _OTHER_COMMAND)
 
     def check_round(self) -> None:
         """Call it with a new seat, before workers start. Raises torch's RendezvousError if this agent gives way."""

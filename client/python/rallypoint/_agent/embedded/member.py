@@ -9,6 +9,8 @@ import os
 import signal
 import socket
 import subprocess
+from collections.abc import Iterable
+from typing import Any
 
 from ... import _native
 from ..._visible import visible
@@ -32,8 +34,8 @@ _VARIABLES = ("LD_LIBRARY_PATH", "LOCALDOMAIN", "RES_OPTIONS", "HOSTALIASES")
 _KILL_SECONDS = 5.0  # A stalled disk can delay even SIGKILL.
 
 
-def check_ports(own: Host, hosts: list[Host]) -> None:
-    """Raises FailedPrecondition if the member could not listen."""
+def check_ports(own: Host, hosts: list[Host], option: str) -> None:
+    """Raises FailedPrecondition if the member could not listen. `option` is where the user sets the port."""
     for host in (own, own.peer) if len(hosts) > 1 else (own,):
         try:
             with socket.socket(socket.AF_INET6 if ":" in host.listener.name else socket.AF_INET) as probe:
@@ -43,7 +45,7 @@ def check_ports(own: Host, hosts: list[Host]) -> None:
             cause = "another program uses it (see 'ss -ltnp')" if error.errno == errno.EADDRINUSE else error.strerror
             role = "" if host == own else f", which the member at {own} needs for its peers"
             raise FailedPrecondition(
-                f"--rdzv_endpoint: this host cannot open port {host.port}{role}: {cause}; give all nodes another port"
+                f"{option}: this host cannot open port {host.port}{role}: {cause}; give all nodes another port"
             ) from None
 
 
@@ -58,28 +60,33 @@ def _command(own: Host, hosts: list[Host], data_dir: str) -> list[str]:
         f"--advertise-client-urls=http://{own}",
         f"--listen-peer-urls=http://{peers[own].listener}",
         "--initial-cluster=" + ",".join(f"{host.member_name}=http://{peer}" for host, peer in peers.items()),
-        *(["--host-whitelist=localhost"] if own.is_loopback else []),  # A web page must not reach it by DNS rebinding.
+        *(["--host-whitelist=localhost"] if own.listener.is_loopback else []),  # against DNS rebinding by web pages
     ]
+
+
+def start_binary(command: list[str], blocked: Iterable[int], **options: Any) -> subprocess.Popen[bytes]:
+    """The process inherits the `blocked` signals. Its output and its errors share one pipe."""
+    environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
+    try:
+        return subprocess.Popen(
+            command,
+            env=environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+            **options,
+        )
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
 class Member:
     def __init__(self, own: Host, hosts: list[Host], data_dir: str, claim: socket.socket) -> None:
         """Starts the process. It shares the `claim` on its port, so that no other agent starts before it has ended."""
-        environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
-        # It inherits the mask, so no signal ends it before it can ignore them.
-        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-        try:
-            self._process = subprocess.Popen(
-                _command(own, hosts, data_dir),
-                env=environment,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                pass_fds=[claim.fileno()],
-                start_new_session=True,
-            )
-        finally:
-            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        command = _command(own, hosts, data_dir)
+        # No signal ends it before it can ignore them.
+        self._process = start_binary(command, signal.valid_signals(), stdin=subprocess.PIPE, pass_fds=[claim.fileno()])
 
     def wait(self) -> str:
         """Passes the member's log on until it has ended. Returns how it ended."""

@@ -15,6 +15,7 @@ from ...client import Client, Lease
 from ...errors import RallypointError
 from .launch import Launch
 from .presence_keys import HOSTS, agents_of
+from .rank_claim import RankClaim
 
 _LEASE_SECONDS = 20  # An agent that dies just before the job's end delays the hosts' exit by this time.
 _CHECK_SECONDS = 1.0
@@ -23,8 +24,10 @@ _CHECK_SECONDS = 1.0
 class Presence:
     """The keys of one agent. Its thread writes them again if the members have lost them."""
 
-    def __init__(self, client: Client, run: str, is_host: Callable[[], bool], launch: Launch) -> None:
-        self._client, self._run, self._is_host, self._launch = client, run, is_host, launch
+    def __init__(
+        self, client: Client, run: str, is_host: Callable[[], bool], launch: Launch, claim: RankClaim | None
+    ) -> None:
+        self._client, self._run, self._is_host, self._launch, self._claim = client, run, is_host, launch, claim
         self._name = secrets.token_hex(8)
         self._lock = threading.Lock()  # protects the next three fields
         self._lease: Lease | None = None
@@ -37,9 +40,13 @@ class Presence:
     def leave(self) -> None:
         """This agent needs the members no longer. It may still run one."""
         self._launch.close()
+        keys = [agents_of(self._run) + self._name, self._launch.key]
+        if self._claim is not None:
+            self._claim.close()
+            if not self._is_host():  # A host's successor must wait until it can start a member of its own.
+                keys.append(self._claim.key)
         with self._lock, contextlib.suppress(RallypointError):
             self._has_left = True
-            keys = agents_of(self._run) + self._name, self._launch.key
             self._client.txn(txn.Txn().then(*map(txn.delete, keys)))
 
     def close(self) -> None:
@@ -49,6 +56,8 @@ class Presence:
         while not self._is_closed.wait(_CHECK_SECONDS):
             self._write()
             self._launch.publish()
+            if self._claim is not None:
+                self._claim.publish()
 
     def _write(self) -> None:
         with self._lock, contextlib.suppress(RallypointError):

@@ -1,4 +1,4 @@
-"""Reads torch's RendezvousParameters as c10d would."""
+"""Reads torch's RendezvousParameters as c10d would, or as the backend `static` would."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from ...errors import InvalidArgument
 from ...security import LOGIN_SETTINGS, TLS_SETTINGS, environment_settings, variable_of
 from ..core.values import SAVE_SECONDS
 from ..membership import log
+from ..torch_adapter import StaticOptions, given_log_dir
 from .hosts import Host, parse_hosts, reserve_port
+from .static import PORT_OPTION, StaticLaunch, read_static_launch
 
 
 @dataclasses.dataclass(frozen=True)
@@ -24,12 +26,20 @@ class Settings:
     host_file: str  # With it, the last two fields come from that file.
     local_address: str | None
     member_dir: str | None
+    report_dir: str  # empty if no report is saved
     min_nodes: int
     max_nodes: int
     join_seconds: float
+    has_join_timeout: bool  # The user has set it.
     read_seconds: float  # c10d waits so long for its host; 0 if it is not set
     save_seconds: float
     conf: dict[str, Any]  # the keys of --rdzv_conf that the handler takes
+    static: StaticLaunch | None
+
+    @property
+    def port_option(self) -> str:
+        """Where the user sets the member's port."""
+        return PORT_OPTION if self.static else "--rdzv_endpoint"
 
     @property
     def arrival_seconds(self) -> float:
@@ -40,6 +50,11 @@ def _read_seconds(options: dict[str, Any]) -> float:
     with contextlib.suppress(TypeError, ValueError):  # Release 0.4.0 accepts any value.
         return parse_seconds(options.get("read_timeout", 0))
     return 0.0
+
+
+def _report_dir(given: object) -> str:
+    folder = str(given or given_log_dir() or os.devnull)
+    return "" if folder == os.devnull else os.path.abspath(os.path.expanduser(folder))
 
 
 def _refuse_security(given: dict[str, Any]) -> None:
@@ -66,14 +81,15 @@ def _find_hosts(params: Any, uses_file: bool, resources: contextlib.ExitStack) -
             raise InvalidArgument("--rdzv_endpoint: the other nodes cannot find a free port; name a host and a port")
         return [Host("127.0.0.1", reserve_port(resources))], True
     if hosts[0].is_loopback and params.max_nodes > 1:
-        log.warning("only agents of this machine can reach %s; for others, name a host in --rdzv_endpoint", hosts[0])
+        text = "only agents of this machine can reach %s; for others, name a host in --rdzv_endpoint%s"
+        log.warning(text, hosts[0], "" if endpoint else ", or give every node its --node_rank")
     if len(hosts) > 1 and is_host is not None:
         log.warning("--rdzv_conf: is_host is ignored, because each of the listed hosts runs a member")
         return hosts, None
     return hosts, is_host
 
 
-def read_settings(params: Any, resources: contextlib.ExitStack) -> Settings:
+def read_settings(params: Any, static_options: StaticOptions, resources: contextlib.ExitStack) -> Settings:
     """`resources` gets the ports and locks that the job must keep."""
     _refuse_security(params.config)
     given = dict(params.config)
@@ -81,8 +97,10 @@ def read_settings(params: Any, resources: contextlib.ExitStack) -> Settings:
     for key in [key for key in given if not conf.is_known(key)]:
         log.warning("--rdzv_conf: the key %r is unknown, and is ignored as in c10d%s", key, conf.hint_for(key, given))
         del given[key]
+    if static := read_static_launch(params, static_options, conf.check(given)[1]):
+        given = static.conf(given)
     run_config, options = conf.check(given)
-    hosts, is_host = _find_hosts(params, uses_file, resources)
+    hosts, is_host = ([static.host], not static.node_rank) if static else _find_hosts(params, uses_file, resources)
     # A member refuses the id "default" without a key. Another job may get one of the listed hosts after its loss.
     given.setdefault("job_key", ",".join(sorted(map(str, hosts))) if len(hosts) > 1 else "embedded")
     return Settings(
@@ -92,10 +110,13 @@ def read_settings(params: Any, resources: contextlib.ExitStack) -> Settings:
         host_file="" if hosts else params.endpoint.strip(),
         local_address=getattr(params, "local_addr", None),
         member_dir=member_dir and os.path.abspath(os.path.expanduser(member_dir)),
-        min_nodes=int(params.min_nodes),
+        report_dir=_report_dir(given.pop("report_dir", None)),
+        min_nodes=int(params.max_nodes if static else params.min_nodes),  # Only then can each node have its rank.
         max_nodes=int(params.max_nodes),
         join_seconds=run_config.get("join_timeout_ms", 600_000) / 1000,
+        has_join_timeout="join_timeout" in params.config,
         read_seconds=_read_seconds(options),
         save_seconds=options.get("save_timeout", SAVE_SECONDS),
         conf=given,
+        static=static,
     )

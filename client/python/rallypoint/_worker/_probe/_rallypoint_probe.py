@@ -28,7 +28,7 @@ import sys
 
 # Libraries such as gevent replace these functions in their modules later.
 from _thread import allocate_lock, get_ident, get_native_id, start_new_thread
-from time import monotonic
+from time import monotonic, time_ns
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -46,6 +46,7 @@ _FRAMES_MAX = 100  # The outer frames of a deeper stack are left out.
 _CHAIN_MAX = 8  # Older exceptions of a chain are left out.
 _TEXT_CHARACTERS_MAX = 2000
 _C10D = "torch.distributed.distributed_c10d"
+_TIMING_VARIABLES = ("TORCH_NCCL_ENABLE_TIMING", "NCCL_ENABLE_TIMING")  # the present name, and an older one
 _SAVING_MODULES = ("torch.serialization", "torch.distributed.checkpoint", "safetensors")
 _SAVED_THINGS = ("checkpoint", "ckpt", "model", "pretrained", "snapshot", "state", "state_dict", "weights")
 _SAVING_FUNCTIONS = {"save", "save_file", *(f"{verb}_{thing}" for verb in ("save", "write") for thing in _SAVED_THINGS)}
@@ -182,6 +183,12 @@ def _has_unfinished_operation(recorders: list[bytes]) -> bool:
     is_behind = [_counters(recorder, b"enqueued") != _counters(recorder, b"completed") for recorder in recorders]
     # Gloo finishes operations in any order, so only its entries can tell. Reading those of NCCL would query the device.
     return any(is_behind[1:]) or (any(is_behind) and b'"retired":false' in _dump("_dump_fr_trace_json", True))
+
+
+def _lacks_durations(recorders: list[bytes]) -> bool:
+    """Returns whether the worker uses NCCL without its timing. Reading the entries to see that would query the device."""
+    is_timed = any(os.environ.get(name, "").lower() in ("1", "y", "yes", "t", "true") for name in _TIMING_VARIABLES)
+    return not is_timed and any(b'"last_enqueued_collective"' in recorder for recorder in recorders[1:])
 
 
 def _frames(frame: FrameType | None) -> list[FrameType]:
@@ -411,6 +418,7 @@ class _Probe:
             "place": (frames[0].f_code.co_filename, frames[0].f_lineno) if frames else None,
             "waits": bool(self._is_queued) or (is_in_call and now - self._position[1] >= _WAIT_SECONDS),
             "has_recorder": any(b'"last_enqueued_collective"' in recorder for recorder in recorders),
+            "lacks_durations": _lacks_durations(recorders),
             "exception": [] if error is None else self._summary(error),
         }
 
@@ -439,6 +447,9 @@ class _Probe:
     def _details(self) -> dict[str, Any]:
         groups = [(name, _ranks(group), _operations_begun(group)) for group, name in _groups()]
         mixed_groups = [name for group, name in _groups() if len(_backends(group)) > 1]
+        # The recorders are read later, so they have all operations of these steps.
+        step_times: list[tuple[int, float]] = getattr(sys.modules.get("_rallypoint_steps"), "last_step_times", list)()
+        wall_offset_ns = time_ns() - round(monotonic() * 1e9)
         recorders = _recorders(with_entries=True)
         uses_cuda = vars(sys.modules.get("torch.cuda", sys)).get("_initialized") is True
         threads = _of_other_threads(sys._current_frames)
@@ -453,4 +464,5 @@ class _Probe:
             "mixed_groups": mixed_groups,
             "recorders": recorders,
             "uses_cuda": uses_cuda,
+            "step_ends": [(count, round(at * 1e9) + wall_offset_ns) for count, at in step_times],  # like the entries
         }

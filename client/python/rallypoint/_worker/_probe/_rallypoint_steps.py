@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 COUNT, STEPS_BEFORE, FIRST_TIME, TIMES = range(4)
 TIMES_KEPT = 256
 SLOT_DOUBLES = TIMES + TIMES_KEPT
+_STEPS_FOR_PROBE = TIMES_KEPT // 4  # The script may be overwriting the oldest times.
 _CALLERS_MAX = 8  # An optimizer that wraps another one calls it within so many frames.
 # The optimizer's own step is read in the first steps. A script may make one before it loads its checkpoint.
 STEPS_WITH_READS = 2
@@ -37,6 +38,13 @@ _counters: list[_Counter] = []  # at most one
 def counted_steps() -> int:
     """The probe calls this."""
     return _counters[0]._count if _counters else 0
+
+
+def last_step_times() -> list[tuple[int, float]]:
+    """The probe calls this. Returns counts of steps and when they were reached, oldest first."""
+    count = counted_steps()
+    counts = range(max(0, count - _STEPS_FOR_PROBE) + 1, count + 1)
+    return [(step, _counters[0]._slot[TIMES + step % TIMES_KEPT]) for step in counts]
 
 
 def arm() -> None:
