@@ -133,6 +133,7 @@ rally_part(beside-c10d "+ faults during saves, under both c10d and the plug-in; 
 set(kept_work PYTEST tests/beside_c10d/test_kept_work.py)
 rally_check(beside-c10d-sample ci 100 ${kept_work} -m current_torch)
 rally_check(beside-c10d extra 2000 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
+rally_check(public-launches extra 600 NEEDS namespaces PYTEST tests/beside_c10d/test_public_launches.py --jobs 1)  # It installs Accelerate and DeepSpeed.
 rally_check(beside-last-release extra 80 NEEDS last-release PYTEST tests/beside_c10d/test_last_release.py --jobs 1)
 
 rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root; CI omits variants" TARGETS product NEEDS torch namespaces)

@@ -6,7 +6,7 @@ fault             The test asks for the fault.
 struck            The victim is about to raise, to be killed, to hang, to wait or to spin.
 noticed           The fault has taken effect. A save ends only some seconds after this event.
 saving, saved     The writer has written its first bytes, or has completed the checkpoint.
-done.RANK         The worker has reached the end of its script.
+done.RANK         The worker has reached the end of its script. The field `place` has its ranks and its master.
 restarted.RANK    A worker has started after the fault.
 decided           It is certain which work the job has kept. Workers that have started after the fault then exit.
 keeps_sockets     A child of the victim holds its connections open.
@@ -38,6 +38,10 @@ class Events:
     def wait(self, name: str) -> None:
         while not self.get(name):
             time.sleep(0.1)
+
+    def places(self) -> list[dict[str, str]]:
+        """Both workers must be done."""
+        return [self.get(f"done.{rank}")["place"] for rank in (0, 1)]
 
     def in_order(self) -> dict[str, dict[str, Any]]:
         events = [(path.name, self.get(path.name)) for path in self._folder.glob("[!.]*")]

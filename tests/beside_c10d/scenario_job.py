@@ -16,6 +16,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
+from typing import Any
 
 from cluster import Node, WaitTimeout, free_ports, wait_for
 from rally import RallyError
@@ -25,6 +26,7 @@ from training import Training, command_line
 from v3 import post_json
 
 EMBEDDED = "rallypoint-embedded"
+WATCH_PATH = "/rallypoint/v1/rendezvous/watch"
 
 # This is longer than the few seconds that an agent takes to end a worker, and far below the 30 s of torchrun's SIGTERM.
 SAVE_SECONDS = 8
@@ -69,8 +71,8 @@ class ScenarioJob:
     ) -> None:
         """Only the backend rallypoint takes a member. Call close() at the end."""
         self._scenario, self._folder, self.backend = scenario, folder, backend
-        self._is_ours = backend != "c10d"
-        self._has_three_members = backend == EMBEDDED and scenario.has("replaced")
+        self._is_ours = backend != scenario.control
+        self._has_three_members = backend == EMBEDDED and scenario.has("replaced") and not scenario.has("static")
         self.checkpoint = folder / "checkpoint"
         (upload_port,) = free_ports(1)
         self._ports = [member.client_port] if member else free_ports(1)
@@ -180,13 +182,16 @@ class ScenarioJob:
         """Returns when the fault has taken effect."""
         scenario = self._scenario
         self.events.tell("fault")
-        if scenario.fault == "suspended":
-            self._suspend()
+        if scenario.ends_no_process:
+            self._pause()
             return
         if scenario.fault == "dies":
             self.training.kill_agent(self._victim_node)
         elif scenario.fault == "preempted":
             self.training.agents[self._victim_node].terminate()
+        elif scenario.fault == "cancelled":
+            for agent in self.training.agents.values():
+                agent.terminate()
         else:
             self.wait_for_event("struck")
         if scenario.fault == "spins":
@@ -195,7 +200,10 @@ class ScenarioJob:
             self.wait("the end of the victim", lambda: not self._is_alive("ready.1"))
         # A preempted agent keeps its seat while its own worker saves.
         # The failure of a worker that saves in its `except` block is reported only after that save.
-        keeps_round = scenario.fault == "spins" or (scenario.fault == "preempted" and scenario.has("one_node"))
+        is_saver_preempted = scenario.fault == "cancelled" or (
+            scenario.fault == "preempted" and scenario.has("one_node")
+        )
+        keeps_round = scenario.fault == "spins" or is_saver_preempted
         if self._is_ours and not keeps_round:
             self.wait("the end of the round", self._is_round_over)
         if not self._is_ours and scenario.keeper is Keeper.NEITHER:
@@ -203,7 +211,9 @@ class ScenarioJob:
             with contextlib.suppress(WaitTimeout):
                 self.wait("the end of rank 0", lambda: not self._is_alive("ready.0"))
 
-    def _suspend(self) -> None:
+    def _pause(self) -> None:
+        if self._scenario.fault == "none":
+            return
         pids = [pid for agent in self.training.agents.values() for pid in _process_tree(agent.pid)]
         assert {self.events.get(f"ready.{rank}")["pid"] for rank in (0, 1)} <= set(pids)
         _send(reversed(pids), signal.SIGSTOP)
@@ -211,7 +221,7 @@ class ScenarioJob:
         _send(pids, signal.SIGCONT)
 
     def _is_decided(self) -> bool:
-        if self._scenario.fault == "suspended":
+        if self._scenario.ends_no_process:
             return self._has_restarted() or self._has_ended()
         if self.events.get("saved"):
             return True
@@ -224,12 +234,16 @@ class ScenarioJob:
 
     def _is_round_over(self) -> bool:
         request = {"run": self.training.run, "round": self.events.get("ready.1")["round"]}
+        news = self._watch(request)
+        return self._has_ended() if news is None else bool(news.get("broken") or news.get("closed"))
+
+    def _watch(self, request: dict[str, Any]) -> Any:
+        """Returns None if no member answers."""
         for port in self._ports:
             # An embedded member ends with its agent, and the others may then have to elect a leader.
             with contextlib.suppress(OSError, http.client.HTTPException, RallyError):
-                news = post_json(port, "/rallypoint/v1/rendezvous/watch", request, {}, WAIT_SECONDS, RallyError)
-                return bool(news.get("broken") or news.get("closed"))
-        return self._has_ended()
+                return post_json(port, WATCH_PATH, request, {}, WAIT_SECONDS, RallyError)
+        return None
 
     def _is_alive(self, event: str) -> bool:
         """True if a worker or its child has told this event, and still runs."""

@@ -11,7 +11,7 @@ from cluster import REPOSITORY
 from scenario_table import SCENARIOS
 
 FOLDER = REPOSITORY / "build" / "test-logs" / "beside-c10d"
-_BACKENDS = ("c10d", "rallypoint", "rallypoint-embedded")
+_BACKENDS = ("rallypoint", "rallypoint-embedded")
 _SLOWER_SECONDS = 30
 
 
@@ -53,17 +53,18 @@ def _read(row: str, backend: str) -> Result | None:
 
 def write_table() -> str:
     """Writes the table of all rows that have a result to FOLDER/table.md, and returns it."""
-    lines = ["| row |" + "".join(f" {backend} keeps | exits after |" for backend in _BACKENDS), "|---" * 7 + "|"]
+    columns = ("c10d or static", *_BACKENDS)
+    lines = ["| row |" + "".join(f" {column} keeps | exits after |" for column in columns), "|---" * 7 + "|"]
     slower = []
-    for row in (scenario.name for scenario in SCENARIOS):
-        results = [_read(row, backend) for backend in _BACKENDS]
+    for row, control in ((scenario.name, scenario.control) for scenario in SCENARIOS):
+        results = [_read(row, backend) for backend in (control, *_BACKENDS)]
         if any(results):
             cells = [f" {', '.join(one.kept) or 'nothing'} | {one.exit_text} |" if one else " | |" for one in results]
             lines.append(f"| {row} |{''.join(cells)}")
         theirs = results[0]
-        for backend, ours in zip(_BACKENDS[1:], results[1:]):
+        for backend, ours in zip(_BACKENDS, results[1:]):
             if theirs and ours and ours.is_needlessly_slower_than(theirs):
-                slower.append(f"- {row} with {backend}: {ours.exit_text}, and {theirs.exit_text} with c10d")
+                slower.append(f"- {row} with {backend}: {ours.exit_text}, and {theirs.exit_text} with {control}")
     heading = f"Rows in which the plug-in takes over {_SLOWER_SECONDS} s longer without keeping more work:"
     text = "\n".join([*lines, "", heading, "", *(slower or ["- none"]), ""])
     FOLDER.mkdir(parents=True, exist_ok=True)

@@ -9,6 +9,9 @@ Faults:
     dies            Its agent and it get SIGKILL.
     preempted       Its agent gets SIGTERM.
     suspended       All processes of the job are stopped for longer than the heartbeat timeout, and then continued.
+    cancelled       All agents get SIGTERM.
+    cut_off         The network of the victim's node drops all packets for 10 s. It needs the variant `static`.
+    none            Nothing happens.
 
 Each moment is a function of scenario_worker.py. Variants change a job of two nodes with --max_restarts=0:
 
@@ -19,6 +22,9 @@ Each moment is a function of scenario_worker.py. Variants change a job of two no
     hang_timeout    The plug-in ends a hang, and there is no watchdog.
     survives_term   Rank 0 has a handler for SIGTERM that does not end it, as in many frameworks.
     no_error        The victim's connections stay open, so rank 0 stays in its collective, as with NCCL.
+    static          The command has --master_addr and --node_rank, and runs with and without PET_RDZV_BACKEND.
+    node_0          The victim's node has --node_rank=0, so the two workers swap their ranks.
+    long            The network is cut for longer than the default heartbeat timeout.
 """
 
 import dataclasses
@@ -26,7 +32,7 @@ import enum
 
 
 class Keeper(enum.Enum):
-    """The backends that must complete the checkpoint."""
+    """The backends that must complete the checkpoint. In a static row, torchrun's backend `static` stands for c10d."""
 
     BOTH = enum.auto()
     PLUG_IN = enum.auto()  # It promises more than c10d here.
@@ -54,6 +60,16 @@ class Scenario:
         return variant in self.variants.split()
 
     @property
+    def control(self) -> str:
+        """PyTorch's own backend for this row."""
+        return "static" if self.has("static") else "c10d"
+
+    @property
+    def ends_no_process(self) -> bool:
+        """Then the first workers are work that must be kept too."""
+        return self.fault in ("suspended", "cut_off", "none")
+
+    @property
     def blamed_rank(self) -> int | None:
         """Only for the faults in which a collective reaches its timeout."""
         return {"times_out": 0, "spins": 1}.get(self.fault)
@@ -61,9 +77,9 @@ class Scenario:
     @property
     def has_next_round(self) -> bool:
         """Under the plug-in. c10d does not notice every fault."""
-        if self.fault in ("dies", "preempted"):
+        if self.fault in ("dies", "preempted", "cancelled"):
             return self.has("elastic") or self.has("replaced")
-        return self.fault != "suspended" and (self.has("restarts") or self.has("hang_timeout"))
+        return not self.ends_no_process and (self.has("restarts") or self.has("hang_timeout"))
 
 
 SCENARIOS = [
@@ -147,4 +163,17 @@ SCENARIOS = [
     Scenario("final_model", "dies", BOTH, "elastic"),
     Scenario("final_model", "preempted", BOTH, "restarts"),
     Scenario("final_model", "suspended", BOTH),
+    Scenario("step", "none", BOTH, "static node_0", is_embedded_sample=True),
+    Scenario("step", "raises", NEITHER, "static"),
+    Scenario("step", "raises", BOTH, "static restarts"),
+    Scenario("step", "dies", NEITHER, "static"),
+    Scenario("step", "dies", NEITHER, "static node_0"),
+    Scenario("step", "dies", BOTH, "static replaced restarts"),
+    Scenario("step", "dies", PLUG_IN, "static node_0 replaced restarts"),
+    Scenario("step", "cut_off", BOTH, "static"),
+    # The plug-in counts a node as lost after heartbeat_timeout and restarts the workers, while plain torchrun waits.
+    Scenario("step", "cut_off", C10D, "static long"),
+    Scenario("torch_save", "raises", BOTH, "static"),
+    Scenario("torch_save", "dies", BOTH, "static node_0"),
+    Scenario("term_handler", "cancelled", BOTH, "static"),
 ]

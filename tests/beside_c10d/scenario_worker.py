@@ -20,13 +20,15 @@ from scenario_events import Events
 
 FOLDER, MOMENT, FAULT = pathlib.Path(sys.argv[1]), sys.argv[2], sys.argv[3]
 SAVE_SECONDS, UPLOAD_PORT, VARIANTS = float(sys.argv[4]), int(sys.argv[5]), sys.argv[6:]
-RANK, WORLD_SIZE = int(os.environ["RANK"]), int(os.environ["WORLD_SIZE"])
+WORLD_SIZE = int(os.environ["WORLD_SIZE"])
+RANK = int(os.environ["RANK"]) ^ ("node_0" in VARIANTS)  # Here and in the events, the victim always counts as rank 1.
 ROUND = os.environ.get("RALLYPOINT_ROUND")  # None under c10d
 EVENTS = Events(FOLDER)
 WATCHDOG_SECONDS = 15  # The plug-in suspects a hang after 10 s.
 EVALUATION_TICKS = 130  # These take longer than the 10 s for which a worker may idle after the last round.
 PAUSE_SECONDS = 3
 IDLE_SECONDS = 600  # The test ends all processes earlier.
+PLACE = ("RANK", "LOCAL_RANK", "GROUP_RANK", "WORLD_SIZE", "MASTER_ADDR", "MASTER_PORT")
 
 
 def job() -> Any:
@@ -165,7 +167,7 @@ class Victim(Worker):
         EVENTS.wait("fault")
         if FAULT in ("raises", "killed", "hangs", "times_out", "spins"):
             self._fail()
-        EVENTS.wait("noticed")  # Only a suspended worker gets further.
+        EVENTS.wait("noticed")  # The worker gets further only if the fault ends no process.
         if MOMENT == "start":
             self.join()
         elif MOMENT != "final_model":
@@ -202,11 +204,11 @@ def run_first_round() -> None:
     if MOMENT != "start":
         worker.join()
     getattr(worker, "run" if RANK else MOMENT)()
-    if FAULT == "suspended":  # A late restart must still find the workers.
+    if FAULT in ("suspended", "cut_off"):  # A late restart must still find the workers.
         time.sleep(max(0, EVENTS.get("noticed")["time"] + SAVE_SECONDS - time.time()))
     if worker.torch.distributed.is_initialized():
         worker.torch.distributed.destroy_process_group()
-    EVENTS.tell(f"done.{RANK}")
+    EVENTS.tell(f"done.{RANK}", place={name: os.environ[name] for name in PLACE})
 
 
 def main() -> None:

@@ -85,6 +85,34 @@ def test_an_embedded_job_finishes_without_a_listed_node(site: Site, slurm: Slurm
     assert "succeeded after" in site.read_output()
 
 
+def test_two_jobs_with_node_ranks_share_their_nodes(site: Site, slurm: Slurm) -> None:
+    (site.folder / "job.sh").write_text(read_recipe("Slurm with `--node_rank`"))
+    command = ["sbatch", "--wait", "--partition=shared", "--nodes=2", "--nodelist=train-[1-2]", "job.sh"]
+    jobs = [site.start("login", *command) for _ in range(2)]
+    assert site.wait_for_workers(4) == {("train-1", "0"), ("train-2", "1")}
+    assert slurm.find_members() == ["train-1", "train-1"]
+    assert finish(site, *jobs) == [0, 0]
+    assert site.read_output().count("succeeded after 1 round") == 2
+    assert not slurm.find_members() and not slurm.find_member_folders()
+
+
+def test_a_job_with_node_ranks_saves_before_its_time_limit_and_at_scancel(site: Site, slurm: Slurm) -> None:
+    (site.folder / "job.sh").write_text(read_recipe("Slurm with `--node_rank`"))
+    site.use_script("saving.py")
+    slurm.run("sbatch", "--time=60", "moves.sh")
+    assert site.wait_for_workers(4, world_size=4) == {(f"train-{rank}", str(rank)) for rank in range(4)}
+    slurm.run("scontrol", "update", "JobId=1", "TimeLimit=3")
+    wait_for("the first save", (site.folder / "checkpoint").exists, WAIT_SECONDS_MAX)
+    slurm.run("scontrol", "update", "JobId=1", "TimeLimit=60")
+    site.wait_for_workers(8, world_size=4)
+    slurm.run("scancel", "1")
+    slurm.run("srun", "--nodes=4", "--exclusive", "true")  # This starts when the job has left its nodes.
+    check_no_step_is_repeated(site)
+    assert (site.folder / "checkpoint").read_text() == (site.folder / "steps").read_text().split()[-1]
+    assert "stands between Slurm and this agent" not in site.read_output()
+    assert not slurm.find_members() and not slurm.find_member_folders()
+
+
 @pytest.mark.usefixtures("with_cluster")
 def test_a_job_trains_with_a_cluster_and_a_cancelled_one_leaves(site: Site, slurm: Slurm) -> None:
     slurm.run("sbatch", "job.sh")
