@@ -51,6 +51,7 @@ EXAMPLES: dict[str, dict[str, Any]] = {
     "Jobs.Barrier": {**_ATTEMPT, "name": "epoch-1", "party": "rank-0", "size": 1},
     "Jobs.Inquiry": _ATTEMPT,
     "Jobs.Evidence": {**_ATTEMPT, "node": "gpu-1", "suspects": True},
+    "Jobs.Sample": {**_ATTEMPT, "node": "gpu-1"},
     "JobStatus.Summaries": {"group": "ATTENTION"},
     "JobStatus.Detail": _JOB,
     "JobStatus.Rounds": _JOB,
