@@ -78,6 +78,8 @@ Outcome print_job_report(Context& c, const ReportOptions& options) {
   constexpr const char* kHint = "`rallypoint job list` shows the jobs.";
   if (c.arguments.size() != 1 || c.arguments[0].empty())
     return Outcome::bad_arguments("job report takes one argument, the job's id", kHint);
+  if (options.folder.starts_with("--"))
+    return Outcome::bad_arguments("--save needs a folder, such as --save=reports");
   if (!options.name.empty() && options.folder.empty())
     return Outcome::bad_arguments("--name requires --save");
   if (options.name.find('/') != std::string::npos || options.name.size() > kReportNameBytesMax)

@@ -110,6 +110,7 @@ def test_files_are_replaced_only_by_name(node: Node, binary: str, tmp_path: path
         assert cli("job", "report", "../x", f"--save={folder}", *options)[0] == 0
     assert sorted(path.suffix for path in folder.iterdir()) == [".html"] * 3 + [".json"] * 3
     assert cli("job", "report", "../x", f"--save={folder}", "--name=../one")[0] == 128
+    assert "--save needs a folder" in cli("job", "report", "../x", "--save", "--name=one")[2]
     assert cli("job", "report", "none", f"--save={folder}")[0] == 1
 
     (folder / "taken.json").mkdir()
