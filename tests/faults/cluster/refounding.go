@@ -92,20 +92,30 @@ func (m *Member) Restore(ctx context.Context) error {
 }
 
 // Recover runs `rallypoint recover` until the member serves reads, which needs a new cluster if it is the only survivor.
+// It follows the command's advice to run it elsewhere, because a wiped member may have got a longer log meanwhile.
 func (m *Member) Recover(ctx context.Context) error {
-	defer m.ExpectExit()() // The member cannot start while the command holds the lock of its directory.
-	arguments := []string{"recover", "--yes", "--data-dir=" + m.path("mount/data")}
-	if m.cluster.Secure {
-		arguments = append(arguments, m.securityArguments()...)
-	}
 	return repeat(ctx, func() error {
 		// A command that a power loss has interrupted may still have had its effect.
-		commandErr := m.runCommand(ctx, arguments)
+		commandErr := m.runRecover(ctx)
+		for _, other := range m.cluster.Members {
+			if commandErr != nil && strings.Contains(commandErr.Error(), "the best survivor is "+other.Name) {
+				commandErr = other.runRecover(ctx)
+			}
+		}
 		if _, err := m.readClusterID(ctx); err != nil {
 			return fmt.Errorf("%s serves no read: %w; the error of the command: %v", m, err, commandErr)
 		}
 		return nil
 	})
+}
+
+func (m *Member) runRecover(ctx context.Context) error {
+	defer m.ExpectExit()() // The member cannot start while the command holds the lock of its directory.
+	arguments := []string{"recover", "--yes", "--data-dir=" + m.path("mount/data")}
+	if m.cluster.Secure {
+		arguments = append(arguments, m.securityArguments()...)
+	}
+	return m.runCommand(ctx, arguments)
 }
 
 // FoundAgain erases all disks at once, and starts the members with their first options.

@@ -59,10 +59,11 @@ func compact(f *fault) error {
 		if err != nil {
 			return err
 		}
-		revision := status.Header.Revision - f.random.Int63n(keptRevisionsMax)
-		if revision < 1 {
-			return errors.New("the history is too short")
+		if status.Header.Revision == 0 {
+			return errors.New("the member has no data yet")
 		}
+		// A cluster that was just founded again has a shorter history.
+		revision := status.Header.Revision - f.random.Int63n(keptRevisionsMax)%status.Header.Revision
 		request := &etcdserverpb.CompactionRequest{Revision: revision, Physical: f.random.Intn(2) == 0}
 		_, err = etcdserverpb.NewKVClient(member.Conn).Compact(f.ctx, request)
 		return err
