@@ -163,9 +163,8 @@ Status fetch_list(Session& session, const M& method, const v1::JobDetailRequest&
 
 Status fetch_diagnoses(Session& session, v1::JobDetailRequest request, JobReport& report) {
   for (const v1::RoundRecord& round : report.rounds.rounds()) {
-    const bool may_have_hung = round.has_verdict() ? round.verdict().kind() != v1::Verdict::FAILED
-                                                   : round.end() == v1::RoundRecord::NODE_LEFT ||
-                                                         round.end() == v1::RoundRecord::CLOSED;
+    const bool may_have_hung =
+        round.end() != v1::RoundRecord::NOT_ENDED && round.verdict().kind() != v1::Verdict::FAILED;
     if (!may_have_hung || report.diagnoses.size() == kReportDiagnosesMax) continue;
     request.set_diagnosis_round(round.round());
     const auto answer = session.call(kJobDetail, request, status_call_options(request));

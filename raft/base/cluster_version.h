@@ -178,6 +178,8 @@ inline constexpr ClusterVersion kCountedSteps = ClusterVersion::k6;
 inline constexpr ClusterVersion kKeptPromises = ClusterVersion::k8;
 /// Agents send samples of their steps, and a round records the rank that the others wait for.
 inline constexpr ClusterVersion kSlowRanks = ClusterVersion::k8;
+/// A job keeps the diagnosis of a suspected hang however that round ends, and not only after a failure.
+inline constexpr ClusterVersion kKeptHangs = ClusterVersion::k8;
 
 // Worker stores
 /// There are cache patterns, and keys that end with the clients of a port.
@@ -209,8 +211,6 @@ inline constexpr ClusterVersion kLoggedRefusals = ClusterVersion::k7;
 /// During the alarm NOSPACE, the history of v2 events keeps few bytes, so that deleted values leave the
 /// disks.
 inline constexpr ClusterVersion kShortV2History = ClusterVersion::k7;
-/// A job keeps the diagnosis of a suspected hang also if a node leaves that round, or the job is ended.
-inline constexpr ClusterVersion kStoppedHangs = ClusterVersion::k8;
 /// A data directory has the marker that stops etcd. Older releases take that for a folder of etcd.
 inline constexpr ClusterVersion kEtcdMarker = ClusterVersion::k7;
 /// The marker is a file, as start scripts for etcd expect. Release 0.4.0 takes that for a damaged database.

@@ -180,6 +180,7 @@ void Job::resume(v1::JobState state, const Moment& moment) {
   // The workers were frozen, which is no hang.
   row_.set_hang_from_us(moment.now.us);
   rounds_.resume_round();
+  if (world_.version >= since::kKeptHangs) diagnosis_.drop_present_round();
   become(state, "all agents are back with their workers, so the round goes on", {}, moment);
 }
 
@@ -425,10 +426,10 @@ void Job::end_attempt() {
   samples_.clear();
   const Run* ended = run();
   const bool has_failed = ended != nullptr && (ended->row().ended_hung() || !ended->row().ended_reporter().empty());
+  const v1::Diagnosis* hang = diagnosis_.suspicion();
+  const bool was_wait_for_lost_node = ended != nullptr && ended->row().ended_kind() == v1::RoundEnd::NODE_LOST && hang != nullptr && !has_heard_all(*hang);
   // A time limit or a person ends most hangs, and the stacks are read afterwards.
-  const bool was_stopped = world_.version >= since::kStoppedHangs && ended != nullptr &&
-                           (is_final(row_.state()) || ended->row().state() == v1::CLOSED || ended->row().ended_kind() == v1::RoundEnd::NODE_LEFT);
-  diagnosis_.end_attempt(/*keep=*/has_failed || was_stopped);
+  diagnosis_.end_attempt(/*keep=*/has_failed || (world_.version >= since::kKeptHangs && !was_wait_for_lost_node));
 }
 
 /// Those of the present attempt, as after a restart: workers that reported while none was under way count again when none is.

@@ -108,8 +108,12 @@ Judgement JobDiagnosis::judge(const Run& run, const StepEvidence& steps, Cluster
   return judge_hang(*run.round(), evidence_, steps, finished, version);
 }
 
-void JobDiagnosis::suspect(const Run& run, v1::Verdict verdict, int64_t since_us, Instant now) {
+void JobDiagnosis::suspect(const Run& run, v1::Verdict verdict, int64_t since_us, Instant now,
+                           ClusterVersion version) {
   state_.set_asked_us(now.us);
+  // A node that falls silent during a hang must not take the verdict with it.
+  if (version >= since::kKeptHangs && evidence_.size() < state_.suspicion().nodes_heard())
+    return write(/*wakes_agents=*/true);
   v1::Diagnosis& suspicion = *state_.mutable_suspicion();
   suspicion.Clear();
   suspicion.set_round(run.round()->number());
@@ -151,6 +155,12 @@ void JobDiagnosis::end_attempt(bool keep) {
   erase_evidence();
   state_.Clear();
   rows_.erase(inquiry_key());
+}
+
+void JobDiagnosis::drop_present_round() {
+  if (kept_.empty() || kept_.back().round() != job_.round()) return;
+  rows_.erase(key('d', job_.round()));
+  kept_.pop_back();
 }
 
 void JobDiagnosis::drop_oldest() {

@@ -26,6 +26,11 @@ namespace rallypoint::rendezvous {
 
 class Run;
 
+/// If not, the workers may only have waited for a node that had fallen silent.
+inline bool has_heard_all(const v1::Diagnosis& diagnosis) {
+  return diagnosis.nodes_heard() == diagnosis.nodes();
+}
+
 class JobDiagnosis {
  public:
   /// Beyond this, the oldest diagnosis is dropped.
@@ -45,13 +50,15 @@ class JobDiagnosis {
   /// Ends the collection.
   Judgement judge(const Run& run, const StepEvidence& steps, ClusterVersion version);
   /// After judge(): the workers stand still since `since_us`.
-  void suspect(const Run& run, v1::Verdict verdict, int64_t since_us, Instant now);
+  void suspect(const Run& run, v1::Verdict verdict, int64_t since_us, Instant now, ClusterVersion version);
   /// Closes the inquiry. Agents cannot open another one for `pause_ms`, or longer in a large job.
   void dismiss(const Run& run, Instant now, int64_t pause_ms = 0);
   /// Lets agents open an inquiry again if it is time.
   void end_quiet_time(Instant now);
   /// Forgets the inquiry. With `keep`, its suspicion becomes the diagnosis of the round.
   void end_attempt(bool keep);
+  /// Deletes the diagnosis of a round that goes on after an interruption. If it still hangs, agents say so.
+  void drop_present_round();
   /// Deletes all rows.
   void clear();
   /// For a downgrade to cluster version 5.

@@ -189,7 +189,7 @@ std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, 
     diagnosis_.dismiss(run, moment.now, idle_ms);
     return std::nullopt;
   }
-  diagnosis_.suspect(run, judged.verdict, since_us, moment.now);
+  diagnosis_.suspect(run, judged.verdict, since_us, moment.now, world_.version);
   if (!is_overdue && !is_time(stall_deadline(run, since_us), moment)) return std::nullopt;
   excuse(now_us);  // The deadline must not stay due until the run has acted.
   std::string reason = (is_overdue ? "no step for " : "no progress for ") + seconds_text(now_us - since_us);

@@ -56,9 +56,10 @@ void add_last_restart(const Job& job, const JobFigures& figures, v1::JobDetailRe
   *response.mutable_last_restart() = shown_round(rounds[index], job.rounds().costs(figures.present)[index]);
 }
 
-/// For a round with a diagnosis. A lost node or an exception may have replaced its verdict.
-bool has_ended_in_hang(const v1::RoundRecord& round) {
+/// False if an exception or a lost node explains why the workers stood still, or if they have gone on.
+bool has_ended_in_hang(const v1::RoundRecord& round, const v1::Diagnosis& hang) {
   if (round.has_verdict()) return round.verdict().kind() != v1::Verdict::FAILED;
+  if (round.end() == v1::RoundRecord::NODE_LOST) return has_heard_all(hang);
   return round.end() == v1::RoundRecord::NODE_LEFT || round.end() == v1::RoundRecord::CLOSED;
 }
 
@@ -71,7 +72,7 @@ const v1::Diagnosis* find_diagnosis(const Job& job, uint64_t round, const JobFig
     if (round != 0 ? kept->round() != round : kept->round() + figures.restarts < job.row().round()) continue;
     const auto record =
         std::ranges::find(records, kept->round(), [](const auto& r) { return r.record.round(); });
-    if (record != records.end() && has_ended_in_hang(record->record)) return &*kept;
+    if (record != records.end() && has_ended_in_hang(record->record, *kept)) return &*kept;
   }
   return nullptr;
 }

@@ -65,6 +65,19 @@ def test_a_hang_outlives_the_signal_that_ends_it(job: LanJob, number: signal.Sig
     job.wait_until_clean("ab")
 
 
+@pytest.mark.variant
+def test_a_hang_outlives_the_loss_of_a_node(job: LanJob) -> None:
+    job.start("a", "--nnodes=2", "--master_addr=a", "--node_rank=0", "--log_dir=logs", "--rdzv_conf=suspect_after=1")
+    job.start("b", "--nnodes=2", "--master_addr=a", "--node_rank=1", "--rdzv_conf=suspect_after=1")
+    run_scripts(job, a="dist.barrier()", b=STICK)
+    wait_for("the saved verdict", lambda: any("in read_batch" in one["text"] for one in reports(job)), 60)
+    job.lose("b")
+    assert all(job.exit_codes())
+    (report,) = reports(job)
+    assert re.match(r"no progress for .* in read_batch: .*; then .*node b was lost", report["cause"]), report["text"]
+    assert "stack of rank 1:" in report["text"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("ranks", ["1", pytest.param("01", marks=pytest.mark.variant)])
 def test_a_hang_is_reported_before_the_sigkill_for_workers_that_ignore_sigterm(job: LanJob, ranks: str) -> None:

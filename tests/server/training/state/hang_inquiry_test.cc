@@ -23,6 +23,7 @@ class HangInquiry : public JobStatusTest {
       request.mutable_node()->set_incarnation(7);
       request.mutable_node()->set_local_world_size(1);
       request.mutable_node()->set_gives_evidence(gives_evidence);
+      request.mutable_traits()->set_resumes(can_resume);
       *request.mutable_config() = config;
       must(Kind::kJoin, request);
     }
@@ -117,6 +118,7 @@ class HangInquiry : public JobStatusTest {
 
   const Names all{"n0", "n1", "n2"};
   StalledRound hang{3};
+  bool can_resume = false;
 };
 
 TEST_F(HangInquiry, ASuspectedHangIsShownWithoutReportsAndGoesWhenTheWorkersMove) {
@@ -305,6 +307,58 @@ TEST_F(HangInquiry, LateEvidenceCorrectsTheVerdict) {
   EXPECT_EQ(summary().culprit(), "n1");
 }
 
+TEST_F(HangInquiry, AHangOutlastsTheLossOfANodeThatHadAnswered) {
+  change_version(ClusterVersion::k8);
+  launch();
+  stand_still_for_ten_seconds();
+  pass(30);
+  ASSERT_TRUE(answer(40, {0, 1}));
+  pass(10);
+  lose("n2");
+  restart();
+  EXPECT_EQ(detail().diagnosis().verdict().rank(), 1U);
+  EXPECT_EQ(run().culprit(), "n2");
+}
+
+TEST_F(HangInquiry, TheWaitForASilentNodeIsNoHang) {
+  change_version(ClusterVersion::k8);
+  launch();
+  pass(10);
+  ASSERT_TRUE(suspect());
+  answer(10, {0, 2});
+  pass(10);
+  ASSERT_TRUE(detail().has_diagnosis());
+  lose("n1");
+  EXPECT_EQ(rows_of_diagnosis(), 0U);
+}
+
+TEST_F(HangInquiry, ARoundThatGoesOnAfterAnInterruptionForgetsItsHang) {
+  change_version(ClusterVersion::k8);
+  can_resume = true;
+  launch();
+  stand_still_for_ten_seconds();
+  lose("n2");
+  for (const std::string& node : all) {
+    v1::ResumeRequest request;
+    request.set_run(id);
+    request.set_node(node);
+    request.set_incarnation(7);
+    request.set_round(1);
+    apply(Kind::kResume, request);
+  }
+  ASSERT_EQ(run().state(), v1::RUNNING);
+  leave("n0", /*finished=*/false);
+  EXPECT_EQ(rows_of_diagnosis(), 0U);
+}
+
+TEST_F(HangInquiry, BeforeClusterVersion8OnlyAFailureKeepsAHang) {
+  change_version(ClusterVersion::k7);
+  launch();
+  stand_still_for_ten_seconds();
+  leave("n0", /*finished=*/false);
+  EXPECT_EQ(rows_of_diagnosis(), 0U);
+}
+
 TEST_F(HangInquiry, ADowngradeRemovesAllOfIt) {
   config.set_stall_ms(10'000);
   launch();
@@ -474,7 +528,7 @@ TEST_F(FirstFailure, TheTimeoutOfACollectiveBlamesTheSuspectedRank) {
   EXPECT_EQ(detail().diagnosis().verdict().rank(), 1U);
   lose("n2");
   EXPECT_EQ(parked(), Names{"n2"});
-  EXPECT_FALSE(detail().has_diagnosis() || detail().last_restart().has_verdict());
+  EXPECT_FALSE(detail().last_restart().has_verdict());
 }
 
 TEST_F(FirstFailure, TheReportOfAnOlderAgentYieldsToAnEarlierException) {
