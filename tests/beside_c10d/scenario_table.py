@@ -171,8 +171,9 @@ SCENARIOS = [
     Scenario("step", "dies", BOTH, "static replaced restarts"),
     Scenario("step", "dies", PLUG_IN, "static node_0 replaced restarts"),
     Scenario("step", "cut_off", BOTH, "static"),
-    # The plug-in counts a node as lost after heartbeat_timeout and restarts the workers, while plain torchrun waits.
-    Scenario("step", "cut_off", C10D, "static long"),
+    Scenario("step", "cut_off", BOTH, "static long"),
+    # With restarts, the plug-in counts a node as lost after heartbeat_timeout, while plain torchrun waits.
+    Scenario("step", "cut_off", C10D, "static long restarts"),
     Scenario("torch_save", "raises", BOTH, "static"),
     Scenario("torch_save", "dies", BOTH, "static node_0"),
     Scenario("term_handler", "cancelled", BOTH, "static"),

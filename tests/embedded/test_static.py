@@ -130,6 +130,29 @@ def test_without_restarts_the_job_ends_after_the_loss_of_a_node(job: LanJob, los
     assert f"{cause}, and the job could not go on for 15 s. To wait longer" in job.output()
 
 
+@pytest.mark.variant
+def test_without_restarts_a_new_launch_replaces_one_whose_node_0_has_died(job: LanJob) -> None:
+    start(job, {"a": 0, "b": 1})
+    job.next_workers(2)
+    job.lose("a")
+    start(job, {"a": 0, "b2": 1})
+    assert job.agents.pop("b").wait(90)
+    assert values(job.next_workers(2)) == {"a": "0", "b2": "1"}
+    job.finish()
+    assert "two agents" not in job.output()
+
+
+@pytest.mark.variant
+@pytest.mark.parametrize("end", ["failure", "signal"])
+def test_a_silent_node_is_given_up_when_its_round_has_ended(job: LanJob, end: str) -> None:
+    start(job, {"a": 0, "b": 1})
+    worker = job.next_workers(2)["a"]
+    job.run("switch", "ip link set to-b nomaster")
+    job.execute(worker, "sys.exit(1)" if end == "failure" else "os.kill(os.getppid(), signal.SIGTERM)")
+    assert job.agents["a"].wait(90)
+    assert "node b is silent, so it is given up" in job.output("a") and "cause of the end: " in job.output("a")
+
+
 def test_a_member_port_that_is_taken_or_closed_is_named_and_can_be_chosen(job: LanJob) -> None:
     listen = "import socket, time; server = socket.create_server(('', 4987)); print(flush=True); time.sleep(600)"
     with Process([*job.on("a"), job.launcher[0], "-c", listen], stdout=subprocess.PIPE) as other:

@@ -166,9 +166,10 @@ def test_an_unknown_agreement_ends_the_round_and_releases_no_worker() -> None:
 
 
 def description(gone_reason: str, others: int = 1, last_round: int = 1) -> dict[str, Any]:
-    rows = [{"node": {"name": "c"}, "gone_reason": gone_reason}, *[{"node": {"name": "b"}, "gone_reason": ""}] * others]
+    own = {"node": {"name": "b", "incarnation": ScriptedCore().state.settings.incarnation}, "gone_reason": ""}
+    rows = [{"node": {"name": "c", "incarnation": 0}, "gone_reason": gone_reason}, *[own] * others]
     run = {"state": "FORMING", "last_round": last_round, "config": {"min_nodes": 2, "max_nodes": 3}}
-    return {"run": run, "members": rows, "nodes_present": others, "newest": {"seats": rows}}
+    return {"run": run, "members": rows, "nodes_present": others}
 
 
 def replying(answer: Any) -> Callable[[effects.Task], Any]:
@@ -217,7 +218,16 @@ def test_dead_members_fail_the_job_although_nothing_has_ended_its_round(event: e
     assert not core.post(events.Shutdown(error="the members are gone"))  # A call would only delay the exit.
 
 
-@pytest.mark.parametrize("answer", [description("left"), HostsSeen(do_most_refuse=True)])
+@pytest.mark.parametrize(
+    "answer",
+    [
+        description("left"),
+        description("was lost: not heard for 900 s"),
+        HostsSeen(do_most_refuse=True),
+        {**description(""), "members": []},  # The member of the next launch does not know this agent.
+        HostsSeen(),
+    ],
+)
 def test_a_static_job_fails_15_s_after_a_loss_but_not_before_its_first_round(answer: Any) -> None:
     reply = replying(answer)
     started, waiting = (ScriptedCore(embedded_hosts="a:4987", ends_with_lost_node=True) for _ in range(2))
@@ -229,15 +239,6 @@ def test_a_static_job_fails_15_s_after_a_loss_but_not_before_its_first_round(ans
     started.run(4, reply)
     waiting.run(60, reply)
     assert "--max_restarts" in started.state.shortage.failure and not waiting.state.shortage.failure
-
-
-def test_a_static_job_does_not_wait_for_a_silent_node_that_it_has_replaced() -> None:
-    answer = description("left")
-    answer["members"] = [*answer["members"], {"node": {"name": "d"}, "gone_reason": "was lost: not heard for 30 s"}]
-    core = ScriptedCore(embedded_hosts="a:4987", ends_with_lost_node=True)
-    core.post(BROKEN, events.WorkersGone(), events.JoinSent())
-    core.run(19, replying(answer))
-    assert "too few nodes are left without c" in core.state.shortage.failure
 
 
 def test_the_wait_does_not_begin_again_when_frozen_workers_may_save() -> None:

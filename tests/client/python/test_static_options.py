@@ -86,6 +86,16 @@ def test_the_job_waits_for_as_many_nodes_and_as_long_as_plain_torchrun() -> None
     assert [(one.join_seconds, one.has_join_timeout) for one in waits] == [(900, False), (3600, False), (5, True)]
 
 
+def test_only_a_job_that_expects_no_restart_keeps_a_silent_node_for_long() -> None:
+    jobs = [
+        settings_of(StaticOptions(0)),
+        settings_of(StaticOptions(0), heartbeat_timeout="20"),
+        settings_of(StaticOptions(0), join_timeout="5"),
+        settings_of(StaticOptions(0, max_restarts=1)),
+    ]
+    assert [one.conf.get("heartbeat_timeout") for one in jobs] == [900, "20", None, None]
+
+
 def test_an_ipv6_address_loses_its_brackets() -> None:
     static = settings_of(StaticOptions(1, "[fd00::A]"), member_port="7000").static
     assert static and (static.master_addr, str(static.host)) == ("fd00::A", "[fd00::a]:7000")

@@ -52,7 +52,7 @@ class Embedding:
 
     hosts: str
     has_join_timeout: bool  # The user has set it.
-    waits_for_lost_nodes: bool  # So would the backend for which the command was written.
+    waits_for_lost_nodes: bool  # False for a command that has --node_rank and expects no restart.
 
 
 def _core_settings(settings: Message, options: Message, embedding: Embedding | None) -> Settings:
@@ -70,7 +70,7 @@ def _core_settings(settings: Message, options: Message, embedding: Embedding | N
         reruns=options.get("restart_after_signal", True),
         embedded_hosts=embedding.hosts if embedding else "",
         are_tasks_final=is_impatient and is_task_of_step(),
-        ends_with_lost_node=is_impatient and embedding is not None and not embedding.waits_for_lost_nodes,
+        ends_with_lost_node=embedding is not None and not embedding.waits_for_lost_nodes,
     )
 
 

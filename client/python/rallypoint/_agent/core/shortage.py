@@ -1,6 +1,7 @@
 """Gives up a job that has too few nodes, if nobody is expected to start its agents again. That frees its machines.
 
-Only an agent that has left, or whose connection has closed, is known to be gone. A silent one may return.
+Under Slurm, only an agent that has left, or whose connection has closed, is known to be gone. A silent one may return.
+A static job without restarts has waited for it already (embedded/silent_nodes.py), so there every loss is final.
 """
 
 from __future__ import annotations
@@ -26,12 +27,15 @@ _NAMES_MAX = 3
 class _Limit(NamedTuple):
     seconds: float
     reason: str
+    is_any_loss_final: bool = False
 
 
 # A spare may be on its way.
 _OF_SLURM = _Limit(30.0, "Slurm does not start a lost task again; set join_timeout in --rdzv_conf to wait longer")
 # With the time to notice a death and to end the workers, such a job ends within 30 s.
-_OF_STATIC = _Limit(15.0, "To wait longer for a node's return, set --max_restarts, or join_timeout in --rdzv_conf")
+_OF_STATIC = _Limit(
+    15.0, "To wait longer for a node's return, set --max_restarts, or join_timeout in --rdzv_conf", True
+)
 
 
 def _limit(settings: Settings, seat: Seat) -> _Limit | None:
@@ -68,17 +72,24 @@ class Shortage:
 
     def _take_answer(self, done: Done, turn: Turn, limit: _Limit) -> None:
         if not isinstance(done.task, Call):
-            self.are_hosts_gone = (done.result or HostsSeen()).do_most_refuse
-            if self.are_hosts_gone:
-                self._note(f"the agents on {turn.settings.embedded_hosts} have ended", turn, limit)
+            if (done.result or HostsSeen()).do_most_refuse:
+                self._note_lost_hosts("have ended", turn, limit)
             else:
                 self._describe(turn, is_brief=True)
+            return
+        self.are_hosts_gone = False
+        if limit.is_any_loss_final and (done.error is not None or not _knows_agent(done.result, turn.settings)):
+            self._note_lost_hosts("have ended or are silent", turn, limit)  # A new member serves another launch.
         elif done.error is not None:
             self._note(None, turn, limit)
         elif done.task.request["brief"] and _lacks_nodes(done.result):
             self._describe(turn, is_brief=False)
         else:
-            self._note("" if done.task.request["brief"] else _lost_nodes(done.result, turn.settings), turn, limit)
+            self._note("" if done.task.request["brief"] else _lost_nodes(done.result, limit), turn, limit)
+
+    def _note_lost_hosts(self, predicate: str, turn: Turn, limit: _Limit) -> None:
+        self.are_hosts_gone = True
+        self._note(f"the agents on {turn.settings.embedded_hosts} {predicate}", turn, limit)
 
     def _note(self, loss: str | None, turn: Turn, limit: _Limit) -> None:
         """With None, nothing new is known."""
@@ -95,20 +106,20 @@ class Shortage:
             self.failure = f"{loss}, and the job could not go on for {limit.seconds:g} s. {limit.reason}"
 
 
+def _knows_agent(answer: RunResponse, settings: Settings) -> bool:
+    return any(int(row["node"]["incarnation"]) == settings.incarnation for row in answer["members"])
+
+
 def _lacks_nodes(answer: RunResponse) -> bool:
     return answer["run"]["state"] == "FORMING" and answer["nodes_present"] < answer["run"]["config"]["min_nodes"]
 
 
-def _lost_nodes(answer: RunResponse, settings: Settings) -> str:
+def _lost_nodes(answer: RunResponse, limit: _Limit) -> str:
     """Names the nodes that are gone for good, if all others together are too few."""
     rows, config = answer["members"], answer["run"]["config"]
-    if settings.ends_with_lost_node and int(
-        answer["run"]["last_round"]
-    ):  # A replaced node can't help: its rank is taken.
-        seated = {seat["node"]["name"] for seat in answer["newest"]["seats"]}
-        rows = [row for row in rows if row["node"]["name"] in seated or not row["gone_reason"]]
     nodes = len(rows) if int(answer["run"]["last_round"]) else max(len(rows), config["max_nodes"])  # Some may start.
-    gone = [visible(row["node"]["name"]) for row in rows if is_agent_gone(row["gone_reason"])]
+    is_gone = bool if limit.is_any_loss_final else is_agent_gone
+    gone = [visible(row["node"]["name"]) for row in rows if is_gone(row["gone_reason"])]
     if not nodes - len(gone) < config["min_nodes"] <= nodes:
         return ""
     more = f" and {len(gone) - _NAMES_MAX} more" if len(gone) > _NAMES_MAX else ""

@@ -3,6 +3,7 @@
 cluster    is all that the handler sees: the start before the first join, and the end after the agent has left
 settings   reads the options of a command that was written for c10d, and refuses those that cannot be honoured
 static     reads those of a command that has --master_addr and --node_rank; rank_claim gives each rank to one agent
+silent_nodes says how long such a job waits for a node that has fallen silent
 hosts      parses --rdzv_endpoint, and finds out whether a host is this machine
 host_file  finds the host through a shared file, for c10d's store_type=file
 keeper     chooses this agent's member, and starts it again if it ends

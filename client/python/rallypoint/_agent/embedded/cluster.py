@@ -77,7 +77,7 @@ class EmbeddedCluster:
         return Embedding(
             hosts=", ".join(self.endpoints),
             has_join_timeout=self.settings.has_join_timeout,
-            waits_for_lost_nodes=static is None or static.has_restarts,
+            waits_for_lost_nodes=static is None or static.awaits_lost_nodes,
         )
 
     def attach(self, membership: Membership) -> None:

@@ -23,6 +23,7 @@ from ...client import Client, Lease
 from ...errors import RallypointError
 from ..core import events
 from ..membership import Membership, log
+from .silent_nodes import SilentNodes
 from .static import StaticLaunch
 
 _LEASE_SECONDS = 4  # The successor of a killed agent waits so long. A living agent writes a lost key again.
@@ -40,6 +41,7 @@ class RankClaim:
         self.key = self._rank_prefix + self._id
         self._description = f"{socket.gethostname()} (pid {os.getpid()})"
         self._membership: Membership | None = None
+        self._silent_nodes: SilentNodes | None = None
         self._lease: Lease | None = None
         self._is_closed = threading.Event()
         self._answered: dict[str, str] = {}  # the conflict with each agent that the last publish() has answered
@@ -63,6 +65,8 @@ class RankClaim:
 
     def attach(self, membership: Membership) -> None:
         self._membership = membership
+        if self._rank == 0 and membership.settings.ends_with_lost_node:
+            self._silent_nodes = SilentNodes(membership, self._read_living_ranks)
 
     def check_round(self) -> None:
         """Call it with a new seat. An agent that was cut off may have missed another one with its rank."""
@@ -75,11 +79,13 @@ class RankClaim:
 
     def publish(self) -> None:
         """Answers other agents, and writes the keys again if the member has lost them."""
-        if (membership := self._membership) is None:
+        membership = self._membership
+        if membership is None or membership.state.shortage.are_hosts_gone:  # A new member belongs to the next launch.
             return
-        for (
-            conflict
-        ) in self._answered.values():  # They have had time to read the answer, which may end with this agent.
+        if self._silent_nodes is not None:
+            self._silent_nodes.check()
+        # The others have had time to read their answers, which may end with this agent.
+        for conflict in self._answered.values():
             membership.core.post(events.RankDisputed(conflict))
         earlier, self._answered = self._answered, {}
         with contextlib.suppress(RallypointError):
@@ -121,6 +127,10 @@ class RankClaim:
         """Returns False if the name belongs to another rank."""
         key, rank = f"{self._prefix}names/{name}", str(self._rank).encode()
         return self._client.put_if_absent(key, rank) or self._client.get(key) == rank
+
+    def _read_living_ranks(self) -> set[int]:
+        items = self._client.range(f"{self._prefix}ranks/", prefix=True, keys_only=True)
+        return {int(item.key.split(b"/")[-2]) for item in items}
 
     def _read_holders(self) -> dict[str, str]:
         """Returns the descriptions by id, the oldest first."""

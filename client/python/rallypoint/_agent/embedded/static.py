@@ -13,6 +13,7 @@ from typing import Any
 from ...errors import InvalidArgument
 from ..torch_adapter import MASTER_ADDR, MASTER_PORT, StaticOptions
 from .hosts import CLUSTER_PORT, PORT_MAX, Host, is_host_name
+from .silent_nodes import RUNNING_ROUND_SECONDS
 
 PORT_OPTION = "member_port in --rdzv_conf"
 # People choose round ports and their neighbours, so this distance seldom leads to the master port of another job.
@@ -32,7 +33,7 @@ class StaticLaunch:
     master_addr: str  # as this node calls it; node 0 may call itself localhost
     master_port: int
     member_port: int
-    has_restarts: bool
+    awaits_lost_nodes: bool  # The user expects restarts, so the script can continue from a checkpoint.
 
     @property
     def host(self) -> Host:
@@ -41,10 +42,12 @@ class StaticLaunch:
     def conf(self, given: dict[str, Any]) -> dict[str, Any]:
         """Returns the keys of --rdzv_conf with which the handler runs this launch."""
         timeout = str(given.get("timeout", "")).strip()
-        defaults = {
+        defaults: dict[str, Any] = {
             "job_key": f"master port {self.master_port}",
             "join_timeout": int(timeout) if timeout.isdecimal() and int(timeout) else _START_SECONDS,
         }
+        if not self.awaits_lost_nodes:
+            defaults["heartbeat_timeout"] = RUNNING_ROUND_SECONDS
         topology = f"node-rank-{self.node_rank:05}/{given.get('topology', '')}"
         return {**defaults, **given, "master_port": self.master_port, "topology": topology}
 
@@ -71,4 +74,5 @@ def read_static_launch(params: Any, given: StaticOptions, options: dict[str, Any
     if member_port in (master_port, CLUSTER_PORT):
         user = "--master_port" if member_port == master_port else "a cluster"
         raise InvalidArgument(f"the member cannot have port {member_port}, which is that of {user}; set {PORT_OPTION}")
-    return StaticLaunch(rank, address, master_port, member_port, given.max_restarts > 0)
+    awaits_lost_nodes = given.max_restarts > 0 or "join_timeout" in params.config
+    return StaticLaunch(rank, address, master_port, member_port, awaits_lost_nodes)
