@@ -74,7 +74,7 @@ def test_a_hang_outlives_the_loss_of_a_node(job: LanJob) -> None:
     job.lose("b")
     assert all(job.exit_codes())
     (report,) = reports(job)
-    assert re.match(r"no progress for .* in read_batch: .*; then .*node b was lost", report["cause"]), report["text"]
+    assert re.match(r"no progress for .* in read_batch: .*; then too few nodes", report["cause"]), report["text"]
     assert "stack of rank 1:" in report["text"]
 
 
