@@ -143,6 +143,31 @@ def test_without_restarts_a_new_launch_replaces_one_whose_node_0_has_died(job: L
 
 
 @pytest.mark.variant
+def test_without_restarts_a_new_launch_does_not_mix_with_one_that_has_lost_a_node(job: LanJob) -> None:
+    start(job, {"a": 0, "b": 1})
+    job.next_workers(2)
+    job.lose("b")
+    start(job, {"b": 1})
+    job.wait_for_output("the job fails unless", "a")
+    start(job, {"a2": 0})
+    assert job.agents.pop("a").wait(90)
+    assert values(job.next_workers(2)) == {"a2": "0", "b": "1"}
+    job.finish()
+    assert "two agents" not in job.output()
+
+
+@pytest.mark.variant
+def test_without_restarts_a_node_that_is_told_to_stop_passes_its_rank_on(job: LanJob) -> None:
+    start(job, {"a": 0, "b": 1})
+    job.next_workers(2)
+    job.agents["b"].send_signal(signal.SIGTERM)
+    start(job, {"c": 1})
+    job.agents.pop("b").wait(90)
+    assert values(job.next_workers(2)) == {"a": "0", "c": "1"}
+    job.finish()
+
+
+@pytest.mark.variant
 @pytest.mark.parametrize("end", ["failure", "signal"])
 def test_a_silent_node_is_given_up_when_its_round_has_ended(job: LanJob, end: str) -> None:
     start(job, {"a": 0, "b": 1})

@@ -232,7 +232,7 @@ class Membership:
                 time.sleep(0.05)
 
     def _check_silence(self, seconds: float, detail: object) -> None:
-        if failure := self.state.shortage.failure:
+        if failure := self.state.seat.dispute or self.state.shortage.failure:
             raise rendezvous_api().RendezvousConnectionError(failure) from None
         if seconds >= self.join_seconds and not self._outwaits_outage:
             raise silence_error(self.native.endpoints, seconds, detail) from None

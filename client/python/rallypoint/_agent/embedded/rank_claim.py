@@ -4,7 +4,11 @@ Each agent has a leased key under its rank, and may join when no older key is le
 answers each other key, and so proves that it lives. The other agent then fails. It waits for an agent that is dead or
 was told to stop, since those do not answer.
 
+A job without restarts ends with a node that has died. An agent that comes for that rank belongs to the next launch, so
+it waits for that end. Only an agent that leaves or is told to stop passes its rank on.
+
     ranks/RANK/ID    the agent's description
+    owners/RANK      in a job without restarts, the id of the agent that has had a seat and has not passed its rank on
     answers/ID       the description of the agent that has answered it
     names/NAME       the rank of the node with this name, because the cluster keeps a node's rank by its name
 """
@@ -39,6 +43,7 @@ class RankClaim:
         self._prefix = f"rallypoint/embedded/static/{run}\0{launch.master_port}/"
         self._rank_prefix = f"{self._prefix}ranks/{self._rank}/"
         self.key = self._rank_prefix + self._id
+        self._owner_key, self._is_owner = f"{self._prefix}owners/{self._rank}", False
         self._description = f"{socket.gethostname()} (pid {os.getpid()})"
         self._membership: Membership | None = None
         self._silent_nodes: SilentNodes | None = None
@@ -48,6 +53,11 @@ class RankClaim:
 
     def find_obstacle(self) -> str:
         """Returns an empty text if this agent may join. Raises torch's RendezvousError, or the error of a call."""
+        if self._is_owner_gone():
+            if self._lease is not None:  # Node 0 would take this agent's key for a sign of life of the owner.
+                self._lease.revoke()
+                self._lease = None
+            return "an earlier launch has lost its node with this rank, and has not ended; it has no --max_restarts"
         self._write_key()
         holders = self._read_holders()
         if answer := self._client.get(f"{self._prefix}answers/{self._id}"):
@@ -56,7 +66,9 @@ class RankClaim:
             return "the member has been replaced"
         if (first := next(iter(holders))) != self._id:
             return f"the agent on {visible(holders[first])} has --node_rank={self._rank} too, and has not ended"
-        if self._rank and not self._client.count(f"{self._prefix}names/", prefix=True):
+        if not self._rank:
+            self._client.delete(f"{self._prefix}owners/", prefix=True)  # The member of another job outlives a launch.
+        elif not self._client.count(f"{self._prefix}names/", prefix=True):
             return "node 0 has not joined"  # It chooses first, so that it has the same name with each new member.
         if not self._write_name(self.name):
             self.name = f"{self.name}_{self._rank}"
@@ -76,6 +88,10 @@ class RankClaim:
                 f"this agent has --node_rank={self._rank}, but the job has only rank {rank} for it; "
                 "start the nodes with the same --nnodes and with different ranks"
             )
+        if self._rank and self._membership.settings.ends_with_lost_node:
+            self._is_owner = True
+            with contextlib.suppress(RallypointError):
+                self._client.put(self._owner_key, self._id)
 
     def publish(self) -> None:
         """Answers other agents, and writes the keys again if the member has lost them."""
@@ -93,7 +109,10 @@ class RankClaim:
                 self._write_name(self.name)
             outcome = membership.state.outcome
             if outcome.has_notice or outcome.has_left or self._is_closed.is_set():
+                self._pass_rank_on()
                 return
+            if membership.settings.ends_with_lost_node and membership.end_cause is not None:
+                return  # This job is likely to end, so the next launch should wait and not fail.
             for other, description in self._read_holders().items():
                 if other != self._id:
                     self._client.put(f"{self._prefix}answers/{other}", self._description, self._lease)
@@ -103,11 +122,22 @@ class RankClaim:
 
     def close(self) -> None:
         self._is_closed.set()
+        with contextlib.suppress(RallypointError):
+            self._pass_rank_on()
+
+    def _pass_rank_on(self) -> None:
+        if self._is_owner:
+            self._is_owner = False
+            self._client.delete(self._owner_key)
+
+    def _is_owner_gone(self) -> bool:
+        owner = self._client.get(self._owner_key)
+        return owner is not None and self._client.get(self._rank_prefix + owner.decode()) is None
 
     def _conflict(self, first: str, second: str) -> str:
         return (
             f"two agents have --node_rank={self._rank}: the one on {visible(first)} and the one on {visible(second)}; "
-            "give each node its own rank, or a separate job its own --master_port"
+            "stop an earlier launch, give each node its own rank, or give a separate job its own --master_port"
         )
 
     def _write_key(self) -> bool:

@@ -97,7 +97,7 @@ class Reporter:
         self._is_closed = threading.Event()
         self._lock = threading.Lock()  # No save in the background starts after close().
         self._saving: _Command | None = None
-        self._has_reported = self._has_warned = False
+        self._has_reported = self._has_printed_early = self._has_warned = False
         start_thread("report", self._follow)
 
     def close(self) -> None:
@@ -147,7 +147,7 @@ class Reporter:
             return
         if not command.has_ended.wait(_WRITE_SECONDS):
             log.warning("run %s: %s is slow, so the report may be saved there later, or not", self._run, self._folder)
-        elif prints or (command.process.returncode and not self._has_warned):
+        elif prints or self._has_printed_early or (command.process.returncode and not self._has_warned):
             log.warning("run %s: %s", self._run, command.outcome)
 
     def _print(self, endpoints: list[str], options: list[str], prints: bool = True) -> _Command | None:
@@ -190,6 +190,7 @@ class Reporter:
                 if stopping_seconds and (detail.get("diagnosis") or {}).get("round") == summary["round"]:
                     told = [f"--stopped-by=the agent on node {self._membership.name} was told to stop"]
                 if is_late and told and self._client.put_if_absent(self._key(summary), ""):
+                    self._has_printed_early = True
                     self._print(self._endpoints, told)
                 if may_save and ((news := (_news_in(detail), told)) != saved or now >= refresh_at):
                     saved, refresh_at = news, now + _REFRESH_SECONDS
