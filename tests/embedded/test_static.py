@@ -20,11 +20,11 @@ print("the sum is", int(total))
 
 
 def start(
-    job: LanJob, ranks: dict[str, int], *options: str, nodes: int = 2, master: str = "a", port: int = 6000
+    job: LanJob, ranks: dict[str, int], *options: str, nodes: int = 2, master: str = "a", port: int = 6000, lr: int = 1
 ) -> None:
     for name, rank in ranks.items():
         static = f"--node_rank={rank}", f"--master_addr={master}", f"--master_port={port}"
-        job.start([name], f"--nnodes={nodes}", *static, *options, script=("worker.py", f"--shard={rank}"))
+        job.start([name], f"--nnodes={nodes}", *static, *options, script=("worker.py", f"--shard={rank}", f"--lr={lr}"))
 
 
 def values(workers: dict[str, dict[str, Any]], name: str = "RANK") -> dict[str, str]:
@@ -143,13 +143,14 @@ def test_without_restarts_a_new_launch_replaces_one_whose_node_0_has_died(job: L
 
 
 @pytest.mark.variant
-def test_without_restarts_a_new_launch_does_not_mix_with_one_that_has_lost_a_node(job: LanJob) -> None:
+@pytest.mark.parametrize("lr", [1, 2])
+def test_without_restarts_a_new_launch_does_not_mix_with_one_that_has_lost_a_node(job: LanJob, lr: int) -> None:
     start(job, {"a": 0, "b": 1})
     job.next_workers(2)
     job.lose("b")
-    start(job, {"b": 1})
+    start(job, {"b": 1}, lr=lr)
     job.wait_for_output("the job fails unless", "a")
-    start(job, {"a2": 0})
+    start(job, {"a2": 0}, lr=lr)
     assert job.agents.pop("a").wait(90)
     assert values(job.next_workers(2)) == {"a2": "0", "b": "1"}
     job.finish()

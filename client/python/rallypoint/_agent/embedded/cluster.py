@@ -163,6 +163,8 @@ class EmbeddedCluster:
 
     def _leave_as_guest(self, signal_number: int | None) -> None:
         membership = self._membership
+        if self._claim is not None and (signal_number or (membership and membership.state.outcome.has_notice)):
+            self._claim.pass_rank_on()
         if membership is not None and membership.round.number and membership.round.rank == 0:
             with contextlib.suppress(RallypointError):
                 may_be_last = membership.is_closed or (signal_number and self._uses_other_job)

@@ -170,8 +170,11 @@ class Launch:
             job = job_of(self.client.call("/rallypoint.v1.Rendezvous/Describe", request, repeatable=True), time.time())
         except NotFound:
             job = Job(self._settings.min_nodes)
-        if self._settings.static and not job.seats:  # Such nodes often differ in their arguments, and come one by one.
+        static = self._settings.static
+        if static and not job.seats:  # Such nodes often differ in their arguments, and come one by one.
             job = dataclasses.replace(job, is_new=True)
+        elif static and not static.awaits_lost_nodes:  # Agents that wait for a rank will not let this job go on.
+            others = [agent for agent in others if agent.incarnation or agent.command == self._own.command]
         scene = Scene(self._own.command, self._settings.max_nodes, others, job, "" in known, frozenset(known - {""}))
         return dataclasses.replace(scene, has_guests=has_guests(self.client, self._settings.run))
 

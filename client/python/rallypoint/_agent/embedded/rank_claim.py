@@ -4,8 +4,8 @@ Each agent has a leased key under its rank, and may join when no older key is le
 answers each other key, and so proves that it lives. The other agent then fails. It waits for an agent that is dead or
 was told to stop, since those do not answer.
 
-A job without restarts ends with a node that has died. An agent that comes for that rank belongs to the next launch, so
-it waits for that end. Only an agent that leaves or is told to stop passes its rank on.
+A job without restarts ends with any of its nodes. An agent that comes for that node's rank belongs to the next launch,
+so it waits for that end. Only an agent that is told to stop passes its rank on.
 
     ranks/RANK/ID    the agent's description
     owners/RANK      in a job without restarts, the id of the agent that has had a seat and has not passed its rank on
@@ -21,6 +21,7 @@ import secrets
 import socket
 import threading
 
+from ... import txn
 from ..._torch_versions import rendezvous_api
 from ..._visible import visible
 from ...client import Client, Lease
@@ -31,6 +32,7 @@ from .silent_nodes import SilentNodes
 from .static import StaticLaunch
 
 _LEASE_SECONDS = 4  # The successor of a killed agent waits so long. A living agent writes a lost key again.
+_OWNED = "an earlier launch has had this rank, and has not ended; without --max_restarts, all nodes must start again"
 
 
 class RankClaim:
@@ -57,7 +59,7 @@ class RankClaim:
             if self._lease is not None:  # Node 0 would take this agent's key for a sign of life of the owner.
                 self._lease.revoke()
                 self._lease = None
-            return "an earlier launch has lost its node with this rank, and has not ended; it has no --max_restarts"
+            return _OWNED
         self._write_key()
         holders = self._read_holders()
         if answer := self._client.get(f"{self._prefix}answers/{self._id}"):
@@ -68,6 +70,8 @@ class RankClaim:
             return f"the agent on {visible(holders[first])} has --node_rank={self._rank} too, and has not ended"
         if not self._rank:
             self._client.delete(f"{self._prefix}owners/", prefix=True)  # The member of another job outlives a launch.
+        elif self._client.get(self._owner_key) is not None:  # The owner's lease has ended just now.
+            return _OWNED
         elif not self._client.count(f"{self._prefix}names/", prefix=True):
             return "node 0 has not joined"  # It chooses first, so that it has the same name with each new member.
         if not self._write_name(self.name):
@@ -108,8 +112,9 @@ class RankClaim:
             if self._write_key():
                 self._write_name(self.name)
             outcome = membership.state.outcome
+            if outcome.has_notice:
+                self.pass_rank_on()
             if outcome.has_notice or outcome.has_left or self._is_closed.is_set():
-                self._pass_rank_on()
                 return
             if membership.settings.ends_with_lost_node and membership.end_cause is not None:
                 return  # This job is likely to end, so the next launch should wait and not fail.
@@ -122,13 +127,14 @@ class RankClaim:
 
     def close(self) -> None:
         self._is_closed.set()
-        with contextlib.suppress(RallypointError):
-            self._pass_rank_on()
 
-    def _pass_rank_on(self) -> None:
+    def pass_rank_on(self) -> None:
+        """Either thread may call it when this agent was told to stop."""
         if self._is_owner:
-            self._is_owner = False
-            self._client.delete(self._owner_key)
+            with contextlib.suppress(RallypointError):
+                is_own = txn.value(self._owner_key) == self._id  # The member may be that of the next launch.
+                self._client.txn(txn.Txn().when(is_own).then(txn.delete(self._owner_key)))
+                self._is_owner = False
 
     def _is_owner_gone(self) -> bool:
         owner = self._client.get(self._owner_key)
