@@ -4,8 +4,6 @@
 
 #include "raft/base/byte_order.h"
 #include "raft/base/reason.h"
-#include "raft/base/wrapping.h"
-#include "raft/base/yield.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/run/run_book.h"
 
@@ -26,11 +24,6 @@ std::string part_key(char table, std::string_view job) {
 std::string event_key(std::string_view job, uint64_t number) {
   std::string key = part_key('e', job);
   append_big_endian<uint64_t>(key, number);
-  return key;
-}
-std::string worker_key(std::string_view job, uint32_t rank) {
-  std::string key = part_key('w', job);
-  append_big_endian<uint32_t>(key, rank);
   return key;
 }
 
@@ -315,56 +308,6 @@ Status Job::check_attempt(uint64_t attempt) const {
       .with_reason(row_.attempt() == 0 || attempt < row_.attempt() ? Reason::kAttemptOver : Reason::kNone);
 }
 
-Result<v1::ReportResponse> Job::apply(const v1::ReportRequest& request, const Moment& moment) {
-  RALLY_RETURN_IF_ERROR(check_attempt(request.attempt()));
-  if (is_interrupted(request.attempt())) return v1::ReportResponse();  // An error would end the worker.
-  const uint32_t rank = request.worker().rank();
-  const bool knows_numbers = moment.version >= since::kNumberedReports;
-  if (const auto known = workers_.find(rank); knows_numbers && request.number() != 0 && known != workers_.end() && known->second->attempt() == request.attempt() &&
-                                              known->second->reporter() == request.reporter() && known->second->number() >= request.number())
-    return v1::ReportResponse();
-  const Progress::Worker* before = progress_.find(rank);
-  const bool moved = before == nullptr || before->step != request.worker().step();
-  const int64_t median = progress_.median();
-  if (rounds_.newest() == nullptr) recorded_run(moment);
-  if (moved) follow_time(moment);
-  v1::Worker& worker = edit_row(workers_[rank]);
-  const bool was_behind = before != nullptr && before->behind;
-  count_straggler(worker, -1);
-  worker = request.worker();
-  if (knows_numbers) {
-    worker.set_reporter(request.reporter());
-    worker.set_number(request.number());
-  }
-  if (world_.version >= since::kFinishedWorkers) worker.clear_finished();
-  worker.set_reported_us(moment.now.us);
-  worker.set_attempt(request.attempt());
-  worker.set_progressed_us(moved ? moment.now.us : before->since_us);
-  // Caught up: half the distance, or one at the edge would be told of again and again.
-  worker.set_behind(was_behind && wrapping_add(worker.step(), row_.straggler_steps() / 2) < median);
-  progress_.report(rank, {worker.step(), worker.progressed_us(), worker.behind()});
-  write(worker);
-  rounds_.note_step(progress_.median(), moment.now.us);
-  if (counts() == nullptr) counts_.clear();
-  if (moved) dismiss_suspicion(moment);
-  if (count_straggler(worker, 1) == 0 && was_behind) note_recovery(worker, moment);
-  if (row_.straggler_steps() != 0) note_stragglers(moment);
-  return v1::ReportResponse();
-}
-
-void Job::write(const v1::Worker& worker) { world_.rows.put(worker_key(row_.id(), worker.rank()), worker.SerializeAsString()); }
-
-/// A worker whose node has finished makes no more steps. Returns true if this call has marked it.
-bool Job::mark_if_finished(std::shared_ptr<v1::Worker>& worker) {
-  if (world_.version < since::kFinishedWorkers || world_.runs == nullptr || worker->finished() || worker->attempt() != row_.attempt()) return false;
-  const Run* run = world_.runs->find(row_.id());
-  if (run == nullptr || !run->has_finished(worker->node())) return false;
-  edit_row(worker).set_finished(true);
-  count(*worker);
-  write(*worker);
-  return true;
-}
-
 int64_t Job::hang_deadline() const {
   if (row_.hang_ms() == 0 || (row_.state() != v1::JOB_RUNNING && row_.state() != v1::JOB_DEGRADED)) return 0;
   const auto stalled = progress_.longest_stalled();
@@ -432,26 +375,6 @@ void Job::end_attempt() {
   diagnosis_.end_attempt(/*keep=*/has_failed || (world_.version >= since::kKeptHangs && !was_wait_for_lost_node));
 }
 
-/// Those of the present attempt, as after a restart: workers that reported while none was under way count again when none is.
-void Job::count_workers() {
-  progress_.clear();
-  stragglers_.clear();
-  for (const auto& [rank, worker] : workers_) {
-    count(*worker);
-    count_straggler(*worker, 1);
-  }
-  remember_steps();
-}
-void Job::count(const v1::Worker& worker) {
-  const bool finished = worker.finished() && world_.version >= since::kFinishedWorkers;
-  if (worker.attempt() == row_.attempt()) progress_.report(worker.rank(), {worker.step(), worker.progressed_us(), worker.behind(), finished});
-}
-
-void Job::measure_workers() {
-  workers_bytes_ = 0;
-  for (const auto& [rank, worker] : workers_) workers_bytes_ += kSmallRowBytes + row_.id().size() + worker->ByteSizeLong();
-}
-
 uint64_t Job::ended_bytes() const {
   if (!is_final(row_.state())) return 0;
   uint64_t bytes = counted_bytes(row_) + workers_bytes_ + params_bytes_ + barriers_.bytes() + rounds_.bytes() + diagnosis_.bytes() + counts_.bytes();
@@ -471,10 +394,7 @@ void Job::forget() {
     world_.rows.erase(param_key(row_.id(), name));
     world_.touched->push_back(param_key(row_.id(), name));
   }
-  for (const auto& [rank, worker] : workers_) {
-    yield_point();
-    world_.rows.erase(worker_key(row_.id(), rank));
-  }
+  erase_workers();
   world_.rows.erase(row_key(row_.id()));
   world_.touched->push_back(row_key(row_.id()));
 }
@@ -493,14 +413,6 @@ Listing Job::params() const {
   return listing;
 }
 
-Listing Job::workers() const {
-  v1::WorkersResponse rest;
-  rest.set_median_step(progress_.median());
-  Listing listing(rest.SerializeAsString());
-  for (const auto& [rank, worker] : workers_) listing.add(worker, worker->node().size() + worker->data().size());
-  return listing;
-}
-
 Answer Job::ask_barrier(const v1::BarrierRequest& request) const {
   if (Status status = check_attempt(request.attempt()); !status.is_ok()) return Answer::failed(std::move(status));
   Answer answer = barriers_.ask(request);
@@ -515,12 +427,6 @@ void Job::load(v1::Param param) {
   params_bytes_ += param.value().size();
   v1::Param& row = edit_row(params_[param.name()]);
   row = std::move(param);
-}
-void Job::load(v1::Worker worker) {
-  count(worker);
-  count_straggler(worker, 1);
-  v1::Worker& row = edit_row(workers_[worker.rank()]);
-  row = std::move(worker);
 }
 bool Job::load_party(const std::string& barrier, const std::string& party) { return barriers_.load_party(barrier, party); }
 bool Job::load(v1::BarrierState row) { return barriers_.load(std::move(row)); }

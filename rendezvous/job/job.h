@@ -205,17 +205,19 @@ class Job {
   /// The interrupted round goes on. `state` is what the run's state means for the job.
   void resume(v1::JobState state, const Moment& moment);
   void follow_cause(const v1::Run& run, const Moment& moment);
+  void remember_steps();
+  // job_workers.cc
+  void write(const v1::Worker& worker);
   bool mark_if_finished(std::shared_ptr<v1::Worker>& worker);
   void count_workers();
   void measure_workers();
   void count(const v1::Worker& worker);
-  void remember_steps();
+  void erase_workers();
   // job_stragglers.cc
   void note_stragglers(const Moment& moment);
   /// Adds `change` to the stragglers of the worker's node if it is one in the present attempt. Returns their new number.
   uint32_t count_straggler(const v1::Worker& worker, int change);
   void note_recovery(const v1::Worker& worker, const Moment& moment);
-  void write(const v1::Worker& worker);
   /// When the longest stalled worker is taken to hang; 0 = never.
   [[nodiscard]] int64_t hang_deadline() const;
   [[nodiscard]] int64_t checkpoint_deadline() const;
