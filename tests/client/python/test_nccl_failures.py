@@ -257,3 +257,27 @@ def test_the_agent_says_that_stall_timeout_needs_the_probe(
     for now in (0.0, 10.0, 20.0):
         watch._check_probes(now)
     assert caplog.text.count("stall_timeout cannot work for rank 3") == is_warned
+
+
+def test_an_inquiry_after_a_signal_gets_the_evidence_from_before_it(start: Start) -> None:
+    worker, process = start("def read_batch(): print(flush=True); time.sleep(600)\nread_batch()")
+    process.stdout.readline()
+    evidence_when(worker, lambda found: "in read_batch" in found.get("location", ""))
+    membership = mock.Mock(run="train", end_cause=None, wants_stall_limit=False, **{"round.world_size": 4})
+    membership.was_just_frozen.return_value = membership.state.workers.stopped_first = False
+    with mock.patch("threading.Thread"):
+        watch = _hangs._HangWatch(membership, [worker], None)
+
+    def answer(inquiry: int) -> Any:
+        watch._step({"inquiry": inquiry, "stack_bytes_max": 10_000}, 10.0)
+        return inquiry and membership.call.call_args.args[1]["evidence"]["workers"][0]
+
+    before = answer(1)
+    membership.state.workers.stopped_first = True
+    process.terminate()
+    process.wait(60)
+    time.sleep(0.1)
+    after = answer(2)
+    assert "in read_batch" in after["location"] and after["still_ms"] >= before["still_ms"] + 100
+    answer(0)
+    assert "location" not in answer(3)

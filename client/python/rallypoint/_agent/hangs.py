@@ -144,6 +144,7 @@ class _HangWatch:
         self._job = {"job": membership.run, "attempt": self._round.attempt}
         self._news: Message | None = None  # the newest InquiryResponse; None if the cluster gives no verdicts
         self._answered = 0  # the inquiry that has this node's evidence
+        self._evidence: tuple[Message, float] | None = None  # with its time; None once its suspicion is dismissed
         self._still: dict[int, float] = {}  # by rank: when the workers that stood still in that evidence had moved
         self._suspect_at = 0.0
         self._has_explained = False
@@ -230,11 +231,14 @@ class _HangWatch:
             for worker in self._workers:
                 worker.moved_at = now
         elif news is None or not inquiry:
+            self._evidence = None
             is_suspect = any(worker.is_visible and now - worker.moved_at >= limit for worker in self._workers)
             if is_suspect and now >= self._suspect_at and not is_stopping:
                 self._suspect_at = now + int(self._send(suspects=True)["retry_ms"]) / 1000
             elif news is not None and news.get("sample") is not None:
                 self._sampler.follow(int(news["sample"]))
+        elif inquiry != self._answered and is_stopping and self._evidence is not None:
+            self._repeat_evidence(inquiry, *self._evidence)
         elif inquiry != self._answered:
             self._give_evidence(inquiry, news["stack_bytes_max"])
         elif self._has_hang_ended() and not is_stopping:
@@ -273,13 +277,21 @@ class _HangWatch:
             if worker.moved_at <= began and (link := open_exception(worker)) and not is_consequence(worker, link):
                 log_exception(self._membership.run, worker, link[0], link[2])
         if not self._membership.was_just_frozen() and not self._is_over():
-            self._send(inquiry=inquiry, evidence=evidence.fitted(stack_bytes_max))
-            self._answered = inquiry
+            message = evidence.fitted(stack_bytes_max)
+            self._send(inquiry=inquiry, evidence=message)
+            self._answered, self._evidence = inquiry, (message, time.monotonic())
             self._still = {
                 worker.rank: worker.moved_at
                 for worker in self._workers
                 if worker.is_visible and worker.moved_at <= began
             }
+
+    def _repeat_evidence(self, inquiry: int, message: Message, sent_at: float) -> None:
+        """The waits grow by the time since then, so that the hang keeps its beginning."""
+        age_ms = int(1000 * (time.monotonic() - sent_at))
+        workers = [{**worker, "still_ms": worker.get("still_ms", 0) + age_ms} for worker in message["workers"]]
+        self._send(inquiry=inquiry, evidence={**message, "workers": workers})
+        self._answered = inquiry
 
     def _send(self, **fields: object) -> Message:
         return self._membership.call("Jobs/Evidence", {**self._job, "node": self._membership.name, **fields}, 10.0)
