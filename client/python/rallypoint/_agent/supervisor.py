@@ -155,6 +155,11 @@ class Supervisor:
         self._ending = Ending(self._membership, workers, processes, self._saves, self._limits)
         self._core.post(events.WorkersStarted(len(ids), self._agent.shutdown_seconds, len(pids) == len(ids)))
         self._sees_close = self._agent.call_before_close(self._end_workers)
+        if pids and self._membership.settings.is_fenced:  # Until then, the workers would survive this agent.
+            try:
+                processes.start_guard(self._ending.may_continue_after_stop)
+            except OSError as error:
+                log.warning("run %s: the workers will survive if this agent is killed: %s", self._membership.run, error)
         for watcher in (self._diagnosis, self._steps):
             if watcher is not None:
                 watcher.watch(workers)
@@ -162,11 +167,6 @@ class Supervisor:
             start_thread(
                 "worker", self._watch_worker, self._core.state.workers.starts, self._saves.links, failures, worker
             )
-        if pids and self._membership.settings.is_fenced:
-            try:
-                processes.start_guard(self._ending.may_continue_after_stop)
-            except OSError as error:
-                log.warning("run %s: the workers will survive if this agent is killed: %s", self._membership.run, error)
         for hook in self._hooks:
             hook.started(self._agent, pids)
         return ids
