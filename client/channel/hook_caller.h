@@ -24,7 +24,7 @@ class HookCaller {
 
  private:
   template <class Hook, class... Arguments>
-  void call_later(Hook Hooks::*hook, Arguments... arguments) {
+  void call_later(Hook Hooks::* hook, Arguments... arguments) {
     if (!hooks_ || !(*hooks_.*hook)) return;
     boost::asio::post(loop_, [weak = std::weak_ptr<Hooks>(hooks_), hook, ... values = std::move(arguments)] {
       if (const auto hooks = weak.lock()) (*hooks.*hook)(values...);

@@ -56,9 +56,7 @@ class HistoryWindow {
   Status read(bool trusts_progress, Duration outage_max, const std::function<void()>& on_waiting) {
     Watching watching(
         session_, outage_max, [this](int64_t, const pb::WatchResponse& response) { on_response(response); },
-        [this](const Status& status) {
-          outage_ = {status, session_.channel().now()};
-        });
+        [this](const Status& status) { outage_ = {status, session_.channel().now()}; });
     pb::WatchCreateRequest create;
     create.set_key(query_.key);
     create.set_range_end(query_.range_end);

@@ -26,7 +26,7 @@ auto file_paths(auto& settings) {
 std::vector<int64_t> stamp_files(const TlsSettings& settings) {
   std::vector<int64_t> stamps;
   for (const std::string* path : file_paths(settings)) {
-    struct stat file {};
+    struct stat file{};
     if (path->empty() || ::stat(path->c_str(), &file) != 0 || !S_ISREG(file.st_mode)) continue;
     stamps.insert(stamps.end(), {static_cast<int64_t>(file.st_ino), file.st_size, file.st_ctim.tv_sec,
                                  file.st_ctim.tv_nsec});

@@ -49,7 +49,7 @@ using SpaceMeter = std::function<void(std::string_view name, const SpaceUse& cha
 using RunFilter = std::function<bool(std::string_view name)>;
 /// Is asked when all ended jobs together, which use `total`, exceed the limit for `amount`. It selects those
 /// whose oldest is forgotten; an empty filter selects all.
-using EndedJobChooser = std::function<RunFilter(int64_t SpaceUse::*amount, int64_t total)>;
+using EndedJobChooser = std::function<RunFilter(int64_t SpaceUse::* amount, int64_t total)>;
 
 /// One resource of a quota or of the cluster, for display.
 struct LimitUse {

@@ -94,10 +94,7 @@ void Doctor::run() {
   Histogram::Picture syncs_before_last_period, syncs_before_this_period;
   Instant period_end = clock.monotonic() + kSyncPeriod;
   Examinations examinations(
-      {.now =
-           [&] {
-             return Examinations::Time{clock.monotonic(), clock.wall_unix_ns() / 1000};
-           },
+      {.now = [&] { return Examinations::Time{clock.monotonic(), clock.wall_unix_ns() / 1000}; },
        .view = [&] { return sources_.backend.cluster_view(); },
        .send =
            [&](uint64_t to, const pb::DoctorMessage& message) {

@@ -241,8 +241,7 @@ void add_size_findings(const std::vector<SizeFile>& files, v1::ExamineResponse& 
 
 std::string printable_text(std::string_view bytes) {
   std::string text = boost::locale::conv::utf_to_utf<char>(bytes.data(), bytes.data() + bytes.size());
-  std::ranges::replace_if(
-      text, [](unsigned char c) { return c < 0x20 || c == 0x7f; }, '?');
+  std::ranges::replace_if(text, [](unsigned char c) { return c < 0x20 || c == 0x7f; }, '?');
   return text;
 }
 

@@ -84,9 +84,8 @@ void Proposer::append(std::vector<Bytes> commands) {
   appended_at_ = replica_.now;
   raft::Propose proposal;
   const EntryTime time = time_keeper_.stamp(replica_);
-  in_parts(std::move(commands), [&](const std::vector<Bytes>& part) {
-    proposal.batch.push_back({0, encode_entry(time, part)});
-  });
+  in_parts(std::move(commands),
+           [&](const std::vector<Bytes>& part) { proposal.batch.push_back({0, encode_entry(time, part)}); });
   // If the core rejects the proposal, retry_lost() finds that the log lacks the commands.
   replica_.core.step(std::move(proposal));
   admission_.on_proposed();

@@ -74,7 +74,7 @@ struct Quota {
 
 struct QuotaResource {
   std::string_view name;
-  int64_t SpaceUse::*amount;
+  int64_t SpaceUse::* amount;
 };
 inline constexpr std::array<QuotaResource, 4> kQuotaResources{{{"bytes", &SpaceUse::bytes},
                                                                {"keys", &SpaceUse::keys},

@@ -225,7 +225,7 @@ Status BackupInput::append(std::string_view bytes) {
 Status BackupInput::unpack(int input, const std::vector<std::string>& folders) {
   if (::isatty(input) == 1)
     return Status::failed_precondition(name_ + " is a terminal; pipe a backup into it, or name a file");
-  struct stat file {};
+  struct stat file{};
   const bool can_be_opened_again = ::fstat(input, &file) == 0 && S_ISREG(file.st_mode) &&
                                    ::lseek(input, 0, SEEK_CUR) == 0 && ::access(path_.c_str(), R_OK) == 0;
   Unpacker unpacker(input, name_);

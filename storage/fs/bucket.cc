@@ -41,7 +41,7 @@ Status copy_in_one_pass(const File& from, File& to, const std::function<bool()>&
 }  // namespace
 
 bool may_be_bucket(const std::string& path) {
-  struct statfs found {};
+  struct statfs found{};
   return ::statfs(path.c_str(), &found) == 0 && (found.f_type == kFuseMagic || found.f_type == k9pMagic);
 }
 

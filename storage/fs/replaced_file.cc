@@ -40,8 +40,7 @@ Result<int> lock_temporary(const std::string& path, int flags, mode_t mode) {
   if (descriptor < 0) return failed_to("open", path);
   // Some network file systems have no locks. A single writer works there too.
   const bool is_locked_by_other = ::flock(descriptor, LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK;
-  struct stat opened {
-  }, named{};
+  struct stat opened{}, named{};
   if (!is_locked_by_other && ::fstat(descriptor, &opened) == 0 && ::lstat(path.c_str(), &named) == 0 &&
       opened.st_ino == named.st_ino)
     return descriptor;
@@ -51,7 +50,7 @@ Result<int> lock_temporary(const std::string& path, int flags, mode_t mode) {
 
 /// A writer that was killed leaves its temporary file behind.
 Status remove_stale_temporary(const std::string& path) {
-  struct stat found {};
+  struct stat found{};
   if (::lstat(path.c_str(), &found) != 0) return Status::ok();
   if (!S_ISREG(found.st_mode)) return not_regular("the temporary file " + path, found.st_mode);
   const Result<int> stale = lock_temporary(path, O_WRONLY, 0);
@@ -65,7 +64,7 @@ Status remove_stale_temporary(const std::string& path) {
 
 Result<std::string> file_to_replace(const std::string& path) {
   if (path.empty()) return Status::failed_precondition("the name of the file is empty");
-  struct stat found {};
+  struct stat found{};
   if (::stat(path.c_str(), &found) == 0) {
     if (!S_ISREG(found.st_mode)) return not_regular(path, found.st_mode);
   } else if (errno != ENOENT) {

@@ -267,8 +267,7 @@ inline void list_changes(const Message& message, const std::string& path, const 
 /// Each applies to `request` or to a copy of it. The first one changes nothing.
 inline std::vector<Change> changes_of(const Message& request) {
   std::vector<Change> changes = {{"as it is", [](Message&) {}}};
-  list_changes(
-      request, "request", [](Message& whole) -> Message& { return whole; }, 0, changes);
+  list_changes(request, "request", [](Message& whole) -> Message& { return whole; }, 0, changes);
   return changes;
 }
 

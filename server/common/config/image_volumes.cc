@@ -96,7 +96,7 @@ class ContainerVolumes {
   /// An unpacked image under chroot has no mounts. There a volume is a folder that somebody has prepared.
   [[nodiscard]] bool is_volume(const VolumePath& folder) const {
     if (mount_points_.contains(folder)) return true;
-    struct stat found {};
+    struct stat found{};
     return !mount_points_.contains(kOwnVolume) && ::stat(folder.c_str(), &found) == 0 &&
            S_ISDIR(found.st_mode) &&
            (found.st_uid != kImageUser || (found.st_mode & ACCESSPERMS) != kImageFolderMode);
@@ -172,7 +172,7 @@ VolumePath nearest_visible(const VolumePath& path) {
 }
 
 std::string remedy_for_rights(const VolumePath& path) {
-  struct stat found {};
+  struct stat found{};
   ::stat(path.c_str(), &found);
   const std::string owner = std::to_string(found.st_uid), user = std::to_string(::geteuid());
   if (owner == user)

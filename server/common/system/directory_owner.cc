@@ -26,7 +26,7 @@ bool is_written_in_place(std::string_view name) {
 }  // namespace
 
 DirectoryOwner::DirectoryOwner(std::string path) : path_(std::move(path)) {
-  struct stat found {};
+  struct stat found{};
   if (::stat(path_.c_str(), &found) != 0) return;
   user_ = found.st_uid;
   group_ = found.st_gid;
@@ -47,7 +47,7 @@ Status DirectoryOwner::check_links() const {
   if (!is_another_users()) return Status::ok();
   std::error_code error;
   for (std::filesystem::directory_iterator it(path_, error), end; !error && it != end; it.increment(error)) {
-    struct stat found {};
+    struct stat found{};
     if (is_written_in_place(it->path().filename().native()) && ::lstat(it->path().c_str(), &found) == 0 &&
         (S_ISLNK(found.st_mode) || (S_ISREG(found.st_mode) && found.st_nlink > 1 && found.st_uid != user_)))
       return Status::failed_precondition(it->path().string() +
@@ -61,7 +61,7 @@ Status DirectoryOwner::check_links() const {
 Status DirectoryOwner::hand_over() const {
   if (!is_another_users()) return Status::ok();
   const int directory = ::open(path_.c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC);
-  struct stat found {};
+  struct stat found{};
   int error = directory < 0 || ::fstat(directory, &found) != 0 ? errno : 0;
   // The path may lead elsewhere by now.
   if (error == 0) error = found.st_uid == user_ ? hand_over_entries(directory, 0) : EPERM;
@@ -93,7 +93,7 @@ int DirectoryOwner::hand_over_entry(int directory, const std::string& name, int 
   // The checks and the change use one descriptor, so the entry can't be swapped between them.
   const int entry = ::openat(directory, name.c_str(), O_PATH | O_NOFOLLOW | O_CLOEXEC);
   if (entry < 0) return errno;
-  struct stat found {};
+  struct stat found{};
   int error = ::fstat(entry, &found) == 0 ? 0 : errno;
   const bool is_directory = S_ISDIR(found.st_mode) && depth < kHandedOverDepthMax;
   const bool is_plain_file = S_ISREG(found.st_mode) && found.st_nlink == 1;

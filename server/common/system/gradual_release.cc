@@ -27,7 +27,7 @@ GradualRelease::GradualRelease(const std::string& path, std::function<bool()> is
 
 GradualRelease::~GradualRelease() {
   if (fd_ < 0) return;
-  struct stat status {};
+  struct stat status{};
   const off_t size = ::fstat(fd_, &status) == 0 && is_unused(fd_, status) ? status.st_size : 0;
   for (off_t left = size - kReleasedBytes; left > 0 && !is_cancelled_(); left -= kReleasedBytes) {
     const auto began = std::chrono::steady_clock::now();

@@ -14,7 +14,7 @@ namespace {
 
 /// Returns true if the group could read the entry, and now cannot.
 bool set_data_mode(const std::filesystem::path& path) {
-  struct stat status {};
+  struct stat status{};
   if (::stat(path.c_str(), &status) != 0 || status.st_uid != ::geteuid()) return false;
   // The sticky bit marks a directory for everybody, such as /tmp.
   if ((status.st_mode & S_ISVTX) != 0) return false;

@@ -161,7 +161,7 @@ bool is_backup_directory(storage::FileSystem& fs, const std::string& path) {
 
 /// Nothing tells which user will run the member.
 void explain_files_of_root(const std::string& directory) {
-  struct stat found {};
+  struct stat found{};
   if (::geteuid() == 0 && ::stat(directory.c_str(), &found) == 0 && found.st_uid == 0)
     std::printf(
         "The files belong to root. Our systemd unit takes them over. For another way to run as USER: chown "

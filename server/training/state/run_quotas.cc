@@ -20,7 +20,7 @@ std::string_view team_of_run(const Quotas& quotas, std::string_view run) {
   return team;
 }
 
-RunFilter choose_ended_jobs(const Quotas& quotas, int64_t SpaceUse::*amount, int64_t total) {
+RunFilter choose_ended_jobs(const Quotas& quotas, int64_t SpaceUse::* amount, int64_t total) {
   std::map<std::string_view, SpaceUse> held;
   int64_t most = total;  // After the first loop, it is what no quota covers.
   for (const auto& [prefix, quota] : quotas.all()) {

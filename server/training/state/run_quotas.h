@@ -15,7 +15,7 @@ Quota* quota_of_run(const Quotas& quotas, std::string_view run);
 std::string_view team_of_run(const Quotas& quotas, std::string_view run);
 /// An EndedJobChooser. It selects the quota that holds the most, unless more is under no quota. Here a job
 /// belongs only to its innermost quota, and the last one of a quota is spared.
-RunFilter choose_ended_jobs(const Quotas& quotas, int64_t SpaceUse::*amount, int64_t total);
+RunFilter choose_ended_jobs(const Quotas& quotas, int64_t SpaceUse::* amount, int64_t total);
 /// It visits all that the prefix covers, and yields meanwhile.
 SpaceUse use_of_runs_under(std::string_view prefix, const RallyState& rally);
 

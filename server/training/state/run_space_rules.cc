@@ -23,7 +23,7 @@ bool exceeds_allowance(int64_t used, int64_t limit) {
 
 /// A user holds the jobs and stores that the user may write. `by_run` maps names to entries with a use().
 template <class Map>
-bool holds_many(const auth::User& user, const Map& by_run, int64_t SpaceUse::*amount, int64_t limit) {
+bool holds_many(const auth::User& user, const Map& by_run, int64_t SpaceUse::* amount, int64_t limit) {
   int64_t held = 0;
   for (auto it = by_run.begin(); it != by_run.end() && held < limit / kFewDivisor;) {
     yield_point();

@@ -32,9 +32,7 @@ class Examination : public testing::Test {
         if (other != id) peer.view.peers.push_back({.id = other, .is_connected = true});
       }
       peer.examinations.emplace(
-          Examinations::Host{[this, &peer] {
-                               return Examinations::Time{now, now.us + peer.wall_offset_us};
-                             },
+          Examinations::Host{[this, &peer] { return Examinations::Time{now, now.us + peer.wall_offset_us}; },
                              [&peer] { return peer.view; },
                              [this, id](uint64_t to, const pb::DoctorMessage& message) {
                                network.push_back({now + delay, id, to, message});

@@ -152,7 +152,9 @@ TEST(SnapshotInstall, AnOldStateThatIsHalfRemovedDoesNotPreventTheStart) {
     };
     return open_state(disk.files(), "data", std::move(*log), open_engine, booted);
   };
-  { const TestMember founder(disk, false); }
+  {
+    const TestMember founder(disk, false);
+  }
   Bootstrapped refused, booted;
   EXPECT_EQ(start(refused).code(), Code::kDataLoss) << "no snapshot replaces it yet";
   {
@@ -213,7 +215,9 @@ TEST(SnapshotInstall, PowerCutAtAnyStepLeavesTheOldOrTheNewStateWithALogThatFits
       disk.crash(true);
       if (!finished) {  // and once more while it starts
         disk.files().halt_at(1 + seed % 5);
-        { const TestMember member(disk); }
+        {
+          const TestMember member(disk);
+        }
         disk.crash(true);
       }
       const TestMember member(disk);

@@ -52,7 +52,7 @@ void crash_all(Fleet& fleet, Duration time) {
 }
 
 /// Starts the fault at each agent at another time.
-void pause_each_agent(Fleet& fleet, Instant SimAgent::*until) {
+void pause_each_agent(Fleet& fleet, Instant SimAgent::* until) {
   constexpr size_t kGroups = 70;
   for (size_t group = 0; group < kGroups; ++group) {
     for (size_t i = group; i < fleet.agents.size(); i += kGroups)

@@ -123,10 +123,8 @@ class FullDisks final : public DiskScript {
         "puts are still refused", [&] { return puts_done_ > puts_before; }, [&] { put("d", value_bytes_); });
     const int64_t revision = world_.history->last();
     for (const auto& node : *world_.nodes)
-      repeat_until(
-          "a member still waits for room", [&] { return has_applied(*node, revision); }, [] {});
-    repeat_until(
-        "a lease does not end", [&] { return leases() == 0; }, [] {});
+      repeat_until("a member still waits for room", [&] { return has_applied(*node, revision); }, [] {});
+    repeat_until("a lease does not end", [&] { return leases() == 0; }, [] {});
   }
 
  private:
@@ -169,10 +167,7 @@ class FullDisks final : public DiskScript {
   void write_v2_key() {
     const v2::WriteRequest request{.path = "/d", .value = Bytes(std::string(v2_value_bytes_, '.'))};
     world_.port->call(
-        world_.port->pick_reachable(),
-        [&](server::Call call) {
-          return server::V2Write{call, request};
-        },
+        world_.port->pick_reachable(), [&](server::Call call) { return server::V2Write{call, request}; },
         [](const server::Reply*) {});
   }
 
@@ -248,8 +243,7 @@ class FullDisks final : public DiskScript {
         part = judge(reply) == Result3::kAnswer ? 2 * part : part / 2;
       });
     };
-    repeat_until(
-        "keys cannot be deleted", [&] { return keys().empty(); }, delete_part);
+    repeat_until("keys cannot be deleted", [&] { return keys().empty(); }, delete_part);
   }
 
   /// A compaction follows each step.

@@ -230,9 +230,8 @@ TEST_F(WriteStall, AFlushFromBeforeAPauseLeavesNoDelay) {
 
 TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
   const std::string directory = directory_ + "/own";
-  RocksFileGuard guard(directory, [] {
-    return is_reclaimer_thread() ? DiskBudget() : DiskBudget{100 << 20, 0};
-  });
+  RocksFileGuard guard(directory,
+                       [] { return is_reclaimer_thread() ? DiskBudget() : DiskBudget{100 << 20, 0}; });
   const auto flush = std::make_shared<HeldFlush>();
   const auto db = open_with_slowest_writes(directory, guard, flush);
   const RocksFlushTimer timer;

@@ -47,7 +47,7 @@ TEST(QuantityOptions, TheDaysBetweenBackupsKeepTheFormsOfGo) {
 TEST(QuantityOptions, AValueThatCannotBeServedOrMeantGetsAWarning) {
   const struct {
     const char* flag;
-    uint64_t Options::*field;
+    uint64_t Options::* field;
     uint64_t used;
     const char* warning;
   } cases[] = {

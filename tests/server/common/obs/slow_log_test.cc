@@ -34,9 +34,8 @@ TEST(SlowLog, LinesAreBoundedAndBugReportsHaveNoKeys) {
   const Instant start = Instant() + Duration::seconds(100);
   const auto add_at = [&](int64_t seconds, int count) {
     for (int i = 0; i < count; ++i)
-      log.on_call_ended(start + Duration::seconds(seconds), Duration::millis(301), {}, [] {
-        return SlowRequest{"Put", {"canary", "canary"}, 7, "canary", "canary", "OK"};
-      });
+      log.on_call_ended(start + Duration::seconds(seconds), Duration::millis(301), {},
+                        [] { return SlowRequest{"Put", {"canary", "canary"}, 7, "canary", "canary", "OK"}; });
     log.tick(start + Duration::seconds(seconds));
     return recent_log_lines();
   };

@@ -35,8 +35,7 @@ class InspectLists : public testing::Test {
   }
 
   template <class Response>
-  Response run(
-      const std::unique_ptr<LongRead>& list, const std::function<void()>& between_slices = [] {}) {
+  Response run(const std::unique_ptr<LongRead>& list, const std::function<void()>& between_slices = [] {}) {
     mvcc::Pieces pieces;
     for (slices = 1;
          *list->next({*machine, {{}, now.us * 1000}, {}, {}}, pieces) != LongRead::Progress::kDone; ++slices)

@@ -24,8 +24,7 @@ class SeriesStoreTest : public testing::Test {
   [[nodiscard]] Instant now() const { return Instant{} + Duration::seconds(kStart + second_); }
 
   /// Calls `sample` once a second.
-  void pass(
-      int64_t seconds, const std::function<void()>& sample = [] {}) {
+  void pass(int64_t seconds, const std::function<void()>& sample = [] {}) {
     for (int64_t i = 0; i < seconds; ++i) {
       ++second_;
       sample();
@@ -39,8 +38,8 @@ class SeriesStoreTest : public testing::Test {
     v1::SeriesRequest request;
     EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &request));
     v1::SeriesResponse response;
-    status_ = store_.read(
-        request, now(), kWallUs, [](std::string_view job) { return job != "secret"; }, response);
+    status_ =
+        store_.read(request, now(), kWallUs, [](std::string_view job) { return job != "secret"; }, response);
     return response;
   }
   /// A gap is a dash.

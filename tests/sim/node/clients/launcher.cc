@@ -90,9 +90,7 @@ void Launcher::join(const std::string& node, uint32_t nodes, bool take_over, uin
   const Bytes bytes(request.SerializeAsString());
   present.call = world_.port->call(
       world_.random.below(world_.size()),
-      [&](server::Call call) {
-        return server::RallyCall{call, Kind::kJoin, bytes, true, {}};
-      },
+      [&](server::Call call) { return server::RallyCall{call, Kind::kJoin, bytes, true, {}}; },
       [this, epoch = epoch_, node, incarnation = present.incarnation, after_round,
        seated = std::move(seated)](const Reply* reply) {
         if (epoch != epoch_ || judge(reply) != Result3::kAnswer) return;
@@ -106,9 +104,7 @@ void Launcher::tell(Kind kind, const google::protobuf::Message& message) {
   const Bytes bytes(message.SerializeAsString());
   world_.port->call(
       world_.random.below(world_.size()),
-      [&](server::Call call) {
-        return server::RallyCall{call, kind, bytes, true, Duration::seconds(3)};
-      },
+      [&](server::Call call) { return server::RallyCall{call, kind, bytes, true, Duration::seconds(3)}; },
       [](const Reply*) {});
 }
 

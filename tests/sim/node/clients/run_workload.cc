@@ -78,7 +78,7 @@ class RunWorkload final : public ModelWorkload<RunModel> {
     return request;
   }
 
-  void end_after(Episode& episode, Duration time, size_t node, uint64_t RunModel::Node::*field) {
+  void end_after(Episode& episode, Duration time, size_t node, uint64_t RunModel::Node::* field) {
     add_timer(episode, time, [node, field, number = calls_](RunModel& run) {
       if (run.nodes[node].*field == number) run.nodes[node].*field = 0;
       run.settle();
