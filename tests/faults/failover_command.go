@@ -100,9 +100,7 @@ func runClusters(common cluster.Config, shares [][]failover.Fault) (trials []fai
 		config := failover.Config{Cluster: common, Faults: faults}
 		config.Cluster.Dir = fmt.Sprintf("%s-%d", common.Dir, index+1)
 		config.Cluster.Seed += int64(index)
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			done, failure := runCluster(config)
 			mutex.Lock()
 			defer mutex.Unlock()
@@ -110,7 +108,7 @@ func runClusters(common cluster.Config, shares [][]failover.Fault) (trials []fai
 			if failure != nil {
 				err = fmt.Errorf("%w; see %s.log", failure, config.Cluster.Dir)
 			}
-		}()
+		})
 	}
 	group.Wait()
 	return trials, err

@@ -72,7 +72,7 @@ func initialCluster() string {
 
 // startCluster returns the leader.
 func startCluster(size int) *member {
-	for i := 0; i < size; i++ {
+	for range size {
 		newMember()
 	}
 	for _, m := range members {

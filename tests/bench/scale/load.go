@@ -46,7 +46,7 @@ func waitFor(limit time.Duration, holds func() bool) bool {
 func spread(callers, items int, work func(i int)) {
 	var all sync.WaitGroup
 	all.Add(callers)
-	for caller := 0; caller < callers; caller++ {
+	for caller := range callers {
 		go func(first int) {
 			defer all.Done()
 			defer exitOnPanic()

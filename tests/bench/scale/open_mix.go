@@ -63,7 +63,7 @@ func newOpenMix() *openMix {
 	isDistant.Store(true)
 	watchAtAllMembers(x.revision.Load()+1, &x.seen)
 	for _, m := range members {
-		for i := 0; i < connectionsPerMember; i++ {
+		for range connectionsPerMember {
 			queue := make(chan *openWrite, queuedWritesMax)
 			x.queues = append(x.queues, queue)
 			go x.sendQueued(m, queue)

@@ -62,7 +62,7 @@ func listBesideCreations() {
 	foreground := func() float64 { return m.cpuMicroseconds() - m.threadMicroseconds("rocksdb") }
 	list := func() float64 {
 		cpu, from := foreground(), pods
-		for page := 0; page < pages; page++ {
+		for range pages {
 			from = m.client(0).readPage(from, endOf(pods), pageKeys, revision) + "\x00"
 		}
 		return (foreground() - cpu) / float64(pages)

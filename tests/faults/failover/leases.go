@@ -29,7 +29,7 @@ type leaseHolder struct {
 
 func startLeaseHolder(ctx context.Context, members []*cluster.Member, prefix string) (*leaseHolder, error) {
 	holder := &leaseHolder{validUntil: map[string]time.Time{}}
-	for number := 0; number < leasesPerTrial; number++ {
+	for number := range leasesPerTrial {
 		key, member, sent := fmt.Sprint(prefix, number), members[number%len(members)], time.Now()
 		lease, err := etcdserverpb.NewLeaseClient(member.Conn).LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{TTL: leaseSeconds})
 		if err == nil {

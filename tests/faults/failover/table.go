@@ -36,23 +36,24 @@ var rows = []struct {
 
 // Table returns the results as Markdown. All columns must have the same faults.
 func Table(columns []Column) string {
-	text := "| fault of the leader; times are median / p99 / maximum | trials |"
+	var text strings.Builder
+	text.WriteString("| fault of the leader; times are median / p99 / maximum | trials |")
 	for _, column := range columns {
-		text += " " + column.Server + " |"
+		text.WriteString(" " + column.Server + " |")
 	}
-	text += "\n|---|---|" + strings.Repeat("---|", len(columns)) + "\n"
+	text.WriteString("\n|---|---|" + strings.Repeat("---|", len(columns)) + "\n")
 	for _, row := range rows {
 		count := len(columns[0].trialsOf(row.fault))
 		if count == 0 {
 			continue
 		}
-		text += fmt.Sprintf("| %s | %d |", row.title, count)
+		text.WriteString(fmt.Sprintf("| %s | %d |", row.title, count))
 		for _, column := range columns {
-			text += " " + row.cell(column.trialsOf(row.fault)) + " |"
+			text.WriteString(" " + row.cell(column.trialsOf(row.fault)) + " |")
 		}
-		text += "\n"
+		text.WriteString("\n")
 	}
-	return text
+	return text.String()
 }
 
 // HasLostData is true if an acknowledged write or the key of a renewed lease was missing.

@@ -52,15 +52,13 @@ func startWriter(ctx context.Context, members []*cluster.Member, prefix string, 
 			once.Do(func() { close(w.newTerm) })
 		}
 	}
-	w.calls.Add(1)
-	go func() {
-		defer w.calls.Done()
+	w.calls.Go(func() {
 		for number := 0; workload.Sleep(sending, interval); number++ {
 			w.puts = append(w.puts, &put{key: fmt.Sprint(prefix, number)})
 			w.calls.Add(1)
 			go send(members[number%len(members)], w.puts[number])
 		}
-	}()
+	})
 	return w
 }
 

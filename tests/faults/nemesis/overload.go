@@ -72,7 +72,7 @@ func (n *Nemesis) ReadFloodedKeys() error {
 func overload(f *fault) error {
 	members := f.pickSome()
 	var connections []*grpc.ClientConn
-	for index := 0; index < floodConnections; index++ {
+	for index := range floodConnections {
 		connection, err := workload.Dial(members[index%len(members)].URL, f.env.TLS)
 		if err != nil {
 			return err
@@ -93,7 +93,7 @@ func overload(f *fault) error {
 		running.writesMax = fitting
 	}
 	var callers rpc.Group
-	for index := 0; index < floodCallers; index++ {
+	for index := range floodCallers {
 		client, key := pb.NewKVClient(connections[index%floodConnections]), []byte(fmt.Sprint("flood/", index))
 		random := rand.New(rand.NewSource(f.random.Int63()))
 		callers.Go(func() { running.keepWriting(f.ctx, client, key, random) })

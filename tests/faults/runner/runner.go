@@ -163,11 +163,9 @@ func (r *run) startClients() (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var group sync.WaitGroup
 	launch := func(function func(context.Context)) {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			function(ctx)
-		}()
+		})
 	}
 	launch(r.sample)
 	for _, each := range r.workloads {

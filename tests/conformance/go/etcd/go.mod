@@ -1,7 +1,7 @@
 // Pins etcd's tests and the programs that they drive, for go_suites.py.
 module rallypoint/conformance/etcd
 
-go 1.26.0
+go 1.27.0
 
 require (
 	go.etcd.io/etcd/etcdctl/v3 v3.7.1

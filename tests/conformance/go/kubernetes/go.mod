@@ -1,4 +1,4 @@
-// Pins Kubernetes' storage tests for go_suites.py. Set GOTOOLCHAIN as it does to run `go get` here.
+// Pins Kubernetes' storage tests for go_suites.py.
 module rallypoint/conformance/kubernetes
 
 go 1.27.0

@@ -64,7 +64,7 @@ func (p *sharedPage) publish(next func() setting) {
 
 // bootTime takes the best of several readings, because the thread may be preempted between the two clocks.
 func bootTime() (best int64) {
-	for reading := 0; reading < 5; reading++ {
+	for range 5 {
 		if difference := machineTime(unix.CLOCK_REALTIME) - machineTime(unix.CLOCK_MONOTONIC); difference > best {
 			best = difference
 		}

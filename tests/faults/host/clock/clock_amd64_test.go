@@ -136,7 +136,7 @@ func TestTheMonotonicClockNeverGoesBack(t *testing.T) {
 	clock := newClock(t)
 	ask := startChild(t, clock)
 	ask("watch")
-	for round := 0; round < 20000; round++ {
+	for range 20000 {
 		must(t, clock.SetDrift(0.4))
 		must(t, clock.Reset())
 		must(t, clock.SetDrift(-0.4))

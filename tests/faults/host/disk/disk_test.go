@@ -114,9 +114,9 @@ func TestSyncedAndExportedFilesEqualThoseOfARealFileSystem(t *testing.T) {
 	f, random, outside := setUp(t), rand.New(rand.NewSource(1)), t.TempDir()
 	model := f.open(outside+"/model", os.O_RDWR|os.O_CREATE)
 	f.must(os.Mkdir(f.path("d"), 0o700))
-	for round := 0; round < powerLosses; round++ {
+	for range powerLosses {
 		file := f.open(f.path("d/a"), os.O_RDWR|os.O_CREATE)
-		for step := 0; step < 6; step++ {
+		for range 6 {
 			offset, data := random.Int63n(8*pageBytes), make([]byte, random.Intn(2*pageBytes))
 			random.Read(data)
 			for _, target := range []*os.File{file, model} {
@@ -139,7 +139,7 @@ func TestUnsyncedSectorsAreLostKeptOrTornByTheSeed(t *testing.T) {
 	older, newer := strings.Repeat("o", sectorBytes), strings.Repeat("n", sectorBytes)
 	run := func(f fixture) map[string]int {
 		outcomes := map[string]int{}
-		for round := 0; round < 2*powerLosses; round++ {
+		for range 2 * powerLosses {
 			file := f.createSynced("a", older+older)
 			f.must(write(file, 0, newer+newer))
 			f.CutPower()
@@ -157,7 +157,7 @@ func TestUnsyncedSectorsAreLostKeptOrTornByTheSeed(t *testing.T) {
 
 func TestChangesOfNamesSurviveInOrder(t *testing.T) {
 	f, outcomes := setUp(t), map[string]bool{}
-	for round := 0; round < powerLosses; round++ {
+	for range powerLosses {
 		f.must(f.Wipe())
 		f.createSynced("a", "data")
 		f.must(os.Rename(f.path("a"), f.path("b")))
@@ -174,7 +174,7 @@ func TestChangesOfNamesSurviveInOrder(t *testing.T) {
 
 func TestASyncAfterAFailedOneMayStoreNothing(t *testing.T) {
 	f, outcomes := setUp(t), map[string]bool{}
-	for round := 0; round < powerLosses; round++ {
+	for range powerLosses {
 		file := f.createSynced("a", "old")
 		f.must(write(file, 0, "new"))
 		f.SetErrorRate(1)

@@ -1,9 +1,10 @@
 package disk
 
 import (
+	"maps"
 	"math/rand"
 	"path"
-	"sort"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -137,18 +138,11 @@ func (n *inode) dropCache() {
 
 // sortedKeys keeps Go's random order of maps away from the choices that the seed makes.
 func sortedKeys[Key int64 | string, Value any](values map[Key]Value) []Key {
-	keys := make([]Key, 0, len(values))
-	for key := range values {
-		keys = append(keys, key)
-	}
-	sort.Slice(keys, func(i, j int) bool { return keys[i] < keys[j] })
-	return keys
+	return slices.Sorted(maps.Keys(values))
 }
 
 func clone[Key comparable, Value any](values map[Key]Value) map[Key]Value {
 	result := make(map[Key]Value, len(values))
-	for key, value := range values {
-		result[key] = value
-	}
+	maps.Copy(result, values)
 	return result
 }

@@ -38,7 +38,7 @@ var task = isolate.Task[trial, []int]{Name: "network", Function: func(trial tria
 		_, err := sender.Write([]byte{byte(number)})
 		must(err)
 	}
-	for number := 0; number < packetCount; number++ {
+	for number := range packetCount {
 		send(number)
 	}
 	send(endMarker)

@@ -68,7 +68,7 @@ type electionWorkload struct {
 }
 
 func newElection(env *workload.Env) workload.Workload {
-	return &electionWorkload{queue: queue{env: env, name: electionName, service: electionService{}}}
+	return &electionWorkload{env: env, name: electionName, service: electionService{}}
 }
 
 func (w *electionWorkload) Run(ctx context.Context) {

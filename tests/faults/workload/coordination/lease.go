@@ -58,7 +58,7 @@ func (w *leaseWorkload) own(ctx context.Context, client *rpc.Client, seconds int
 	rules.Record(&w.mutex, &w.record.Leases, lease)
 	client.Write(func(ctx context.Context) error {
 		request := &pb.TxnRequest{}
-		for i := 0; i < keysPerLease; i++ {
+		for i := range keysPerLease {
 			key := fmt.Sprintf("%s/%x/%d", leasedKeys, lease.ID, i)
 			request.Success = append(request.Success, put(key, fmt.Sprint(lease.ID), lease.ID))
 		}
@@ -80,8 +80,8 @@ func (w *leaseWorkload) own(ctx context.Context, client *rpc.Client, seconds int
 
 // list also writes, which proves that the leader could have committed an expiry.
 func (w *leaseWorkload) list(ctx context.Context, endpoint workload.Endpoint) error {
-	seen := listing{Keys: map[int64]int{}}
-	seen.Start = w.env.Timeline.Now()
+	seen := listing{Keys: map[int64]int{},
+		Start: w.env.Timeline.Now()}
 	response, err := pb.NewKVClient(endpoint.Conn).Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		{Request: &pb.RequestOp_RequestRange{RequestRange: keysBelow(leasedKeys)}}, put("lease/probe", "", 0),
 	}})

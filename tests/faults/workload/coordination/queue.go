@@ -46,7 +46,7 @@ func (q *queue) Setup(context.Context) error { return nil }
 
 func (q *queue) Run(ctx context.Context) {
 	var group rpc.Group
-	for i := 0; i < contenders; i++ {
+	for i := range contenders {
 		group.Loop(ctx, newOwner(q.env, fmt.Sprint(q.name, i)), q.takeTurn)
 	}
 	group.Wait()

@@ -15,7 +15,7 @@ func callAt(seconds float64) *history.Call {
 // exampleLeases has a lease that is promised until second 7, and a listing in each second.
 func exampleLeases() *leaseHistory {
 	h := &leaseHistory{Leases: []*ownedLease{{session{ID: 1, TTL: 6 * time.Second, Renewed: rules.At(1)}, 5}}}
-	for second := 0; second < 30; second++ {
+	for second := range 30 {
 		probe := rules.Probe{Call: rules.At(float64(second)), Term: 1}
 		h.Listings = append(h.Listings, listing{Probe: probe, Revision: int64(10 * second)})
 	}
@@ -67,7 +67,7 @@ func selfTestLease() error {
 // exampleQueue has three holders: a releases, b stands still until its lease has expired, and c follows.
 func exampleQueue() *queueHistory {
 	holder := func(key string, token int64, won float64, writes ...fencedWrite) *turn {
-		return &turn{session: session{TTL: 3 * time.Second, Renewed: rules.At(won - 0.5)}, Key: key, Token: token,
+		return &turn{TTL: 3 * time.Second, Renewed: rules.At(won - 0.5), Key: key, Token: token,
 			Acquire: history.Call{End: rules.Seconds(won)}, Writes: writes}
 	}
 	h := &queueHistory{Turns: []*turn{

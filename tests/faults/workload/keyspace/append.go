@@ -68,7 +68,7 @@ func (l *lists) step(c client) {
 
 // plan returns a request and the steps of each of its operations. A transaction may put a key only once,
 // so two appends to a list share one put.
-func (l *lists) plan(c client, first int, fetched map[int]mvccpb.KeyValue) (steps [][]listappend.Step, request *pb.TxnRequest) {
+func (l *lists) plan(c client, first int, fetched map[int]*mvccpb.KeyValue) (steps [][]listappend.Step, request *pb.TxnRequest) {
 	request = &pb.TxnRequest{}
 	written := map[int]bool{}
 	for count := 1 + c.random.Intn(transactionStepsMax); count > 0; count-- {
@@ -78,7 +78,7 @@ func (l *lists) plan(c client, first int, fetched map[int]mvccpb.KeyValue) (step
 			request.Success = append(request.Success, rangeOp(listKeys.one(key)))
 			continue
 		}
-		appends, value := make([]listappend.Step, 1+c.random.Intn(2)), string(fetched[key].Value)
+		appends, value := make([]listappend.Step, 1+c.random.Intn(2)), string(fetched[key].GetValue())
 		for i := range appends {
 			l.locked(func() {
 				l.lastElement++
@@ -87,7 +87,7 @@ func (l *lists) plan(c client, first int, fetched map[int]mvccpb.KeyValue) (step
 			value += fmt.Sprint(" ", appends[i].Element)
 		}
 		steps, written[key] = append(steps, appends), true
-		request.Compare = append(request.Compare, modifiedAt(listKeys.key(key), fetched[key].ModRevision))
+		request.Compare = append(request.Compare, modifiedAt(listKeys.key(key), fetched[key].GetModRevision()))
 		request.Success = append(request.Success, putOp(listKeys.key(key), []byte(value)))
 		request.Failure = append(request.Failure, rangeOp(listKeys.one(key)))
 	}
@@ -105,7 +105,7 @@ func comparesHold(request *pb.TxnRequest, response *pb.TxnResponse) bool {
 }
 
 func decodeList(value []byte) (list []int) {
-	for _, field := range strings.Fields(string(value)) {
+	for field := range strings.FieldsSeq(string(value)) {
 		list = append(list, decode(field))
 	}
 	return list
@@ -116,7 +116,7 @@ func (l *lists) Check(ctx context.Context) []history.Verdict {
 	if err == nil {
 		final, found := listappend.Transaction{Call: call}, listKeys.byNumber(response)
 		for key := 0; key < l.commits/commitsPerList+activeLists; key++ {
-			final.Steps = append(final.Steps, listappend.Step{Key: key, List: decodeList(found[key].Value)})
+			final.Steps = append(final.Steps, listappend.Step{Key: key, List: decodeList(found[key].GetValue())})
 		}
 		l.history.Transactions = append(l.history.Transactions, final)
 	}

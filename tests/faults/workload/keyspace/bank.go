@@ -25,7 +25,7 @@ func (b *bank) Setup(ctx context.Context) error {
 	// The marker keeps a delayed copy of the request from resetting the balances.
 	marker := []byte("bank-opened")
 	request := &pb.TxnRequest{Compare: []*pb.Compare{modifiedAt(marker, 0)}, Success: []*pb.RequestOp{putOp(marker, nil)}}
-	for account := 0; account < accounts; account++ {
+	for account := range accounts {
 		request.Success = append(request.Success, setBalance(account, openingBalance))
 	}
 	err := b.env.Retry(ctx, func(ctx context.Context, endpoint workload.Endpoint) error {
@@ -89,7 +89,7 @@ func (b *bank) transfer(c client) {
 	amount := 1 + c.random.Intn(balances[from])
 	call, response := c.txn(&pb.TxnRequest{
 		Compare: []*pb.Compare{
-			modifiedAt(accountKeys.key(from), keys[from].ModRevision), modifiedAt(accountKeys.key(to), keys[to].ModRevision)},
+			modifiedAt(accountKeys.key(from), keys[from].GetModRevision()), modifiedAt(accountKeys.key(to), keys[to].GetModRevision())},
 		Success: []*pb.RequestOp{
 			setBalance(from, balances[from]-amount), setBalance(to, balances[to]+amount), rangeOp(accountKeys.all())},
 	})

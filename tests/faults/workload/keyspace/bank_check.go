@@ -52,9 +52,9 @@ func checkBank(statements []statement) []history.Verdict {
 
 func correctBank() []statement {
 	return []statement{
-		{revisionCall: revisionCall{Revision: 5}, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
-		{revisionCall: revisionCall{Revision: 6}, Balances: [accounts]int{0, 20, 10, 10, 10, 10}},
-		{revisionCall: revisionCall{Call: readAt(1), Revision: 5}, Source: serializableRead, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
+		{Revision: 5, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
+		{Revision: 6, Balances: [accounts]int{0, 20, 10, 10, 10, 10}},
+		{Call: readAt(1), Revision: 5, Source: serializableRead, Balances: [accounts]int{10, 10, 10, 10, 10, 10}},
 	}
 }
 

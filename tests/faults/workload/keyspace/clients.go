@@ -56,7 +56,7 @@ func runClients(ctx context.Context, env *workload.Env, name string, rate float6
 	callsPerBurst := int(math.Round(burstClients * clientSteps * env.Rate / rate))
 	for burst := 0; ctx.Err() == nil; burst++ {
 		running.Add(burstClients)
-		for i := 0; i < burstClients; i++ {
+		for range burstClients {
 			go run(client{env: env, burst: burst, random: rand.New(rand.NewSource(random.Int63()))})
 		}
 		env.Pause(ctx, random, callsPerBurst)

@@ -105,7 +105,7 @@ func (n *counter) finish(ctx context.Context) error {
 		}
 	}
 	_, response, err := finalRead(ctx, n.env, counterKeys)
-	n.history.Final = counterKeys.byNumber(response)[0].Version
+	n.history.Final = counterKeys.byNumber(response)[0].GetVersion()
 	return err
 }
 

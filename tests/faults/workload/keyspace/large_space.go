@@ -77,10 +77,7 @@ func (l *largeValues) deleteAndCompact(c client, partKeys int) (err error) {
 		return errors.New("no member lists the large values")
 	}
 	for left := listed.Kvs; len(left) > keptKeys && err == nil; {
-		count := len(left) - keptKeys
-		if count > partKeys {
-			count = partKeys
-		}
+		count := min(len(left)-keptKeys, partKeys)
 		keys := keyRange{largeKeys.number(left[0].Key), largeKeys.number(left[count].Key)}
 		left, err = left[count:], l.delete(c, keys, count <= previousValuesMax)
 	}

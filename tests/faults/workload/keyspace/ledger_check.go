@@ -2,6 +2,7 @@ package keyspace
 
 import (
 	"fmt"
+	"slices"
 	"sort"
 	"time"
 
@@ -87,8 +88,8 @@ func (h *ledgerHistory) checkNothingLost() history.Verdict {
 	for _, read := range h.Reads {
 		// The read must show the writes that each cluster had acknowledged at this time.
 		required := map[uint64]time.Duration{read.Cluster: read.Start}
-		for index := len(h.Refoundings) - 1; index >= 0; index-- {
-			refounding := h.Refoundings[index]
+		for _, refounding := range slices.Backward(h.Refoundings) {
+
 			if _, isAncestor := required[refounding.New]; isAncestor && refounding.Keeps > 0 && refounding.Old != refounding.New {
 				required[refounding.Old] = refounding.Keeps
 			}

@@ -59,7 +59,7 @@ func (l *registerLog) record(operation registerOperation) {
 // recordFinal adds a read of each register that was ever active.
 func (l *registerLog) recordFinal(call history.Call, states map[int]registerState) {
 	keys := (l.answers/answersPerGeneration + 1) * activeRegisters
-	for key := 0; key < keys; key++ {
+	for key := range keys {
 		l.record(registerOperation{Call: call, Key: key, Action: actionRead, State: states[key]})
 	}
 }

@@ -39,10 +39,10 @@ func (f folder) all() *pb.RangeRequest {
 	return &pb.RangeRequest{Key: []byte(f + "/"), RangeEnd: []byte(f + "0")}
 }
 
-func (f folder) byNumber(response *pb.RangeResponse) map[int]mvccpb.KeyValue {
-	keys := map[int]mvccpb.KeyValue{}
+func (f folder) byNumber(response *pb.RangeResponse) map[int]*mvccpb.KeyValue {
+	keys := map[int]*mvccpb.KeyValue{}
 	for _, found := range response.GetKvs() {
-		keys[f.number(found.Key)] = *found
+		keys[f.number(found.Key)] = found
 	}
 	return keys
 }

@@ -80,7 +80,7 @@ func (h *setHistory) checkReads() history.Verdict {
 		if read.Malformed != "" {
 			violate(&verdict, "the read %v has the unexpected key %s", read, read.Malformed)
 		}
-		for offset := 0; offset < setWindow; offset++ {
+		for offset := range setWindow {
 			final, exists := h.Final[read.First+offset]
 			expected, present := exists && final.Created <= read.Revision, read.Present>>offset&1 == 1
 			if expected && !present {
@@ -103,9 +103,9 @@ func correctSet() *setHistory {
 			{Call: writeAt(3, history.OK), Revision: 11},
 		},
 		Reads: []setRead{
-			{revisionCall: revisionCall{Call: readAt(3), Revision: 10}, Present: 0b0001},
-			{revisionCall: revisionCall{Call: readAt(5), Revision: 12}, Present: 0b1011},
-			{revisionCall: revisionCall{Call: readAt(6), Revision: 11}, Present: 0b1001, Serializable: true},
+			{Call: readAt(3), Revision: 10, Present: 0b0001},
+			{Call: readAt(5), Revision: 12, Present: 0b1011},
+			{Call: readAt(6), Revision: 11, Present: 0b1001, Serializable: true},
 		},
 		Final: map[int]setElement{0: {0, 10, 1}, 1: {1, 12, 1}, 3: {3, 11, 1}},
 	}

@@ -49,14 +49,12 @@ func (w *watches) Run(ctx context.Context) {
 		cancel()
 		running.Wait()
 	}
-	for i := 0; i < watchClients; i++ {
+	for i := range watchClients {
 		watcher := newWatchClient(client{env: w.env, random: w.env.Random(fmt.Sprint("watcher", i))}, i%2 == 0)
 		w.clients = append(w.clients, watcher)
-		running.Add(1)
-		go func() {
-			defer running.Done()
+		running.Go(func() {
 			watcher.run(watching)
-		}()
+		})
 	}
 	runClients(ctx, w.env, "watch", math.Min(w.env.Rate, watchWritesPerSecondMax), func(c client) { w.write(c) })
 }
@@ -138,7 +136,7 @@ func (w *watches) Check(ctx context.Context) []history.Verdict {
 	receipts := receiptKeys.byNumber(response)
 	for id := range w.history.Writes {
 		if write := &w.history.Writes[id]; write.Revision == 0 {
-			write.Revision = receipts[id].CreateRevision
+			write.Revision = receipts[id].GetCreateRevision()
 		}
 	}
 	return conclude(w.env, "watch", w.history, checkWatches(&w.history), awaitError)

@@ -124,7 +124,7 @@ func replay(writes []watchedWrite) (events []event) {
 		}
 		for _, key := range writes[id].Deletes {
 			if previous, exists := keys[key]; exists {
-				events = append(events, event{Key: key, keyVersion: keyVersion{Revision: revision}, Deleted: true, Previous: previous})
+				events = append(events, event{Key: key, Revision: revision, Deleted: true, Previous: previous})
 				delete(keys, key)
 			}
 		}
@@ -238,18 +238,18 @@ func (c *watchChecker) checkEvent(got event) {
 
 func correctWatches() *watchHistory {
 	created, changed := keyVersion{10, 10, 1, "0"}, keyVersion{12, 10, 2, "3"}
-	deleted := event{Key: 1, keyVersion: keyVersion{Revision: 14}, Deleted: true, PreviousUnreadable: true}
+	deleted := event{Key: 1, Revision: 14, Deleted: true, PreviousUnreadable: true}
 	return &watchHistory{
 		Writes: []watchedWrite{
 			{Revision: 10, Puts: []int{0, 1}}, {Puts: []int{0}}, {Revision: 14, Deletes: []int{1, 2}}, {Revision: 12, Puts: []int{0}},
 		},
 		Watches: []*watch{
-			{watchOptions: watchOptions{Key: allKeys, WithPrevious: true}, Start: 10, Responses: []watchResponse{
+			{Key: allKeys, WithPrevious: true, Start: 10, Responses: []watchResponse{
 				{Events: []event{{Key: 0, keyVersion: created}, {Key: 1, keyVersion: created}}},
 				{Progress: 11},
 				{Events: []event{{Key: 0, keyVersion: changed, Previous: created}, deleted}},
 			}},
-			{watchOptions: watchOptions{Key: allKeys, NoPuts: true}, Start: 1, Responses: []watchResponse{
+			{Key: allKeys, NoPuts: true, Start: 1, Responses: []watchResponse{
 				{Progress: 13}, {Events: []event{deleted}},
 			}},
 			{Start: 11, Responses: []watchResponse{{Compacted: 12}}},

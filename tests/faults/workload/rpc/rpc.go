@@ -164,11 +164,9 @@ type Group struct{ sync.WaitGroup }
 
 // Go starts a goroutine.
 func (g *Group) Go(run func()) {
-	g.Add(1)
-	go func() {
-		defer g.Done()
+	g.Go(func() {
 		run()
-	}()
+	})
 }
 
 // Loop starts a client that repeats step until ctx ends.

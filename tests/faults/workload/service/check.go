@@ -1,6 +1,7 @@
 package service
 
 import (
+	"slices"
 	"sort"
 	"time"
 
@@ -60,7 +61,7 @@ type serviceHistory struct {
 }
 
 func (h *serviceHistory) Judge() []history.Verdict {
-	sort.Slice(h.Acquisitions, func(i, j int) bool { return h.Acquisitions[i] < h.Acquisitions[j] })
+	slices.Sort(h.Acquisitions)
 	calls := history.Verdict{Property: "With a healthy majority, no call of etcd's client fails"}
 	events := history.Verdict{Property: "With a healthy majority, watches go on and no event is over 5 s late"}
 	locks := history.Verdict{Property: "With a healthy majority, no lock is over 5 s late"}

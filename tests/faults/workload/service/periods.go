@@ -3,7 +3,7 @@ package service
 import (
 	"fmt"
 	"math/bits"
-	"sort"
+	"slices"
 	"time"
 
 	"rallypoint/faults/history"
@@ -51,7 +51,7 @@ func (c conditions) periods() (periods []period) {
 			changes = append(changes, steady.From, steady.To)
 		}
 	}
-	sort.Slice(changes, func(i, j int) bool { return changes[i] < changes[j] })
+	slices.Sort(changes)
 	for index := 1; index < len(changes) && changes[index] <= c.End; index++ {
 		from, to := changes[index-1]+settleTime, changes[index]
 		// The end of an aftermath is no change, but it may complete the majority.

@@ -37,7 +37,6 @@ func startResident(ctx context.Context, w *serviceWorkload, name, url string) (*
 	r := &resident{serviceWorkload: w, name: name, client: client, cancel: cancel}
 	watching, renewing := make(chan struct{}, 1), make(chan struct{}, 1)
 	for opened, use := range map[chan struct{}]func(context.Context, func()){watching: r.watch, renewing: r.useLease} {
-		opened, use := opened, use
 		r.running.Go(func() {
 			for active := true; active; active = workload.Sleep(life, rpc.RetryPause) {
 				use(life, func() { signal(opened) })

@@ -16,9 +16,9 @@ func steadyFault(from, to float64, sick ...int) history.Fault {
 func example() *serviceHistory {
 	const seconds = 22
 	end := seconds * time.Second
-	h := &serviceHistory{conditions: conditions{Members: 3, Faults: []history.Fault{steadyFault(2, 20, 1)}, End: end},
+	h := &serviceHistory{Members: 3, Faults: []history.Fault{steadyFault(2, 20, 1)}, End: end,
 		Watches: []watch{{End: end}}, Leases: []lease{{End: end}}}
-	for second := int64(0); second < seconds; second++ {
+	for second := range int64(seconds) {
 		at := time.Duration(second) * time.Second
 		h.Calls = append(h.Calls, call{"put", at, at + time.Millisecond, ""})
 		h.Ticks, h.Acquisitions = append(h.Ticks, tick{second + 1, at}), append(h.Acquisitions, at)

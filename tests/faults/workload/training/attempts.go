@@ -83,7 +83,7 @@ func (w *attemptWorkload) begin(ctx context.Context, endpoint workload.Endpoint)
 
 func (w *attemptWorkload) Run(ctx context.Context) {
 	var group rpc.Group
-	for i := 0; i < attemptClients; i++ {
+	for i := range attemptClients {
 		group.Loop(ctx, rpc.NewClient(w.env, fmt.Sprint(w.name, i)), w.operate)
 	}
 	group.Loop(ctx, rpc.NewClient(w.env, w.name), w.replaceAttempt)
@@ -136,7 +136,7 @@ func (w *attemptWorkload) readAll(ctx context.Context, client *rpc.Client, in *a
 
 // operate makes two calls at different members without a pause, because a stale read is most likely then.
 func (w *attemptWorkload) operate(ctx context.Context, client *rpc.Client) {
-	for i := 0; i < 2; i++ {
+	for range 2 {
 		client.Move()
 		in, request := w.plan(client.Random)
 		if send := w.sender(client, in, &request); request.Write {

@@ -35,7 +35,7 @@ type operation struct {
 func reading(object, action string) operation { return operation{Object: object, Action: action} }
 
 func writing(object, action string) operation {
-	return operation{Call: history.Call{Write: true}, Object: object, Action: action}
+	return operation{Write: true, Object: object, Action: action}
 }
 
 // text is the value for objects that hold text. Concatenated ones can be told apart.

@@ -88,7 +88,7 @@ func exampleRendezvous() *rendezvousHistory {
 	a, b := &agentRecord{Node: node{"a", 1, 2}}, &agentRecord{Node: node{"b", 2, 3}}
 	h := &rendezvousHistory{Agents: []*agentRecord{a, b}, Requests: []endRequest{{9 * time.Second, 1, endFailed, "a"}}}
 	for index, agent := range h.Agents {
-		for after := int64(0); after < 2; after++ {
+		for after := range int64(2) {
 			call, seats := rules.At(float64(10*after)), []seat{{a.Node, 0, 0}, {b.Node, 1, 2}}
 			agent.Joins = append(agent.Joins, joinStart{call.Start, after})
 			agent.Seats = append(agent.Seats, seating{call, after, round{after + 1, after + 7, seats, 5, 2, a.Node}, seats[index]})

@@ -7,6 +7,7 @@ package listappend
 
 import (
 	"fmt"
+	"strings"
 
 	"rallypoint/faults/history"
 )
@@ -168,14 +169,15 @@ func (c *checker) reportCycles() {
 }
 
 func (c *checker) describe(cycle []edge) string {
-	text := fmt.Sprintf("T%d", cycle[len(cycle)-1].to)
+	var text strings.Builder
+	text.WriteString(fmt.Sprintf("T%d", cycle[len(cycle)-1].to))
 	for _, edge := range cycle {
 		if edge.to < len(c.transactions) {
 			transaction := c.transactions[edge.to]
-			text += fmt.Sprintf(" -%v-> T%d (%.3f to %.3f s)", edge.kind, edge.to, transaction.Start.Seconds(), transaction.End.Seconds())
+			text.WriteString(fmt.Sprintf(" -%v-> T%d (%.3f to %.3f s)", edge.kind, edge.to, transaction.Start.Seconds(), transaction.End.Seconds()))
 		}
 	}
-	return text
+	return text.String()
 }
 
 func last(list []int) int {

@@ -11,8 +11,8 @@ import (
 // randomHistory executes transactions in turn and gives them overlapping times and all outcomes.
 func randomHistory(random *rand.Rand, count int) (transactions []Transaction) {
 	lists, element := map[int][]int{}, 0
-	for id := 0; id < count; id++ {
-		transaction := Transaction{Call: history.Call{Start: time.Duration(id - random.Intn(4)), End: time.Duration(id + random.Intn(4))}}
+	for id := range count {
+		transaction := Transaction{Start: time.Duration(id - random.Intn(4)), End: time.Duration(id + random.Intn(4))}
 		if random.Intn(3) == 0 {
 			transaction.Outcome = history.Outcome(random.Intn(3))
 		}
@@ -81,7 +81,7 @@ func hasLegalOrder(transactions []Transaction, done int, lists [2][]int) bool {
 
 func TestCheckAgreesWithTryingAllOrders(t *testing.T) {
 	random, cases := rand.New(rand.NewSource(1)), map[bool]int{}
-	for i := 0; i < 30000; i++ {
+	for range 30000 {
 		transactions := randomHistory(random, 5)
 		for changes := random.Intn(4); changes > 0; changes-- {
 			corrupt(random, &transactions[random.Intn(len(transactions))])
