@@ -1,9 +1,11 @@
 # Rallypoint. The libraries are few and large, because each one costs the compiler the time for all its headers.
 # tests/tidy_test.cc checks the finer layers of ARCHITECTURE.md. CMakePresets.json has the presets.
-cmake_minimum_required(VERSION 3.25)
+#
+# The client library becomes a part of other projects, so it asks only for the CMake and the C++ that its first release did.
+cmake_minimum_required(VERSION 3.25...4.4)
 project(rallypoint VERSION 0.4.0 LANGUAGES CXX)
 
-set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_CXX_SCAN_FOR_MODULES OFF)  # Newer CMake would preprocess each source twice.
@@ -15,6 +17,12 @@ option(RALLY_INSTALL "build rallypoint::client, and let 'cmake --install' instal
 if(RALLY_CLIENT_ONLY)
   add_subdirectory(client/package)
   return()
+endif()
+
+cmake_minimum_required(VERSION 4.4)
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 16)
+  message(FATAL_ERROR "The server needs GCC 16, and ${CMAKE_CXX_COMPILER} is GCC ${CMAKE_CXX_COMPILER_VERSION}. "
+    "deploy/conda-env brings a compiler and needs no root: see deploy/BUILDING.md.")
 endif()
 
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
@@ -77,9 +85,8 @@ if(NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
   target_compile_options(rally_flags INTERFACE -fsigned-char -ffp-contract=off)
 endif()
 if(RALLY_SANITIZE MATCHES "address")
-  # g++ defines the first name itself, clang 16 does not. The second finds what the sanitizers cannot see: the value of an
-  # empty optional, or an index behind a view but inside its buffer.
-  target_compile_options(rally_flags INTERFACE -D__SANITIZE_ADDRESS__=1 -D_GLIBCXX_ASSERTIONS)
+  # This finds what the sanitizers cannot see: the value of an empty optional, or an index behind a view but inside its buffer.
+  target_compile_options(rally_flags INTERFACE -D_GLIBCXX_ASSERTIONS)
 endif()
 # In unoptimized code, UBSan's checks of every pointer cost much time, and AddressSanitizer finds most of the same faults.
 set(without_pointer_checks -fno-sanitize=alignment,null,vptr,object-size)
@@ -315,6 +322,10 @@ target_compile_definitions(rallypoint_c PRIVATE BOOST_JSON_NO_LIB BOOST_CONTAINE
 target_link_options(rallypoint_c PRIVATE -static-libgcc -Wl,--disable-new-dtags -Wl,--version-script=${CMAKE_SOURCE_DIR}/client/c/rallypoint_c.map)
 if(NOT RALLY_SANITIZE)
   target_link_options(rallypoint_c PRIVATE -Wl,-z,defs)  # a missing source file fails the link instead of the first import
+endif()
+if(RALLY_STATIC AND NOT RALLY_SANITIZE)
+  # PyTorch has loaded the system's C++ runtime before, which may be older than this compiler's.
+  target_link_options(rallypoint_c PRIVATE -static-libstdc++)
 endif()
 set_target_properties(rallypoint_c PROPERTIES POSITION_INDEPENDENT_CODE ON BUILD_RPATH "$ORIGIN" LINK_DEPENDS ${CMAKE_SOURCE_DIR}/client/c/rallypoint_c.map)
 if(RALLY_CONDA_BUILD)

@@ -21,9 +21,6 @@ set(RALLY_WAS_STATIC ${RALLY_STATIC} CACHE INTERNAL "the kind of the cached libr
 
 set(OPENSSL_USE_STATIC_LIBS ${RALLY_STATIC})
 set(Boost_USE_STATIC_LIBS ${RALLY_STATIC})
-if(POLICY CMP0167)
-  cmake_policy(SET CMP0167 NEW)  # Boost brings its own package file; CMake 3.30 warns without this.
-endif()
 find_package(Boost 1.81 REQUIRED COMPONENTS json url)
 if(RALLY_STATIC)
   find_package(Protobuf REQUIRED)

@@ -5,10 +5,6 @@ set(RALLY_PRESET release CACHE STRING "the checks of tests/parts.cmake that this
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS long_under_sanitizers.txt)
 include(parts.cmake)
 
-if(RALLY_SANITIZE STREQUAL "thread" AND CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
-  add_compile_definitions(__SANITIZE_THREAD__=1)  # g++ defines this name itself, clang 16 does not.
-endif()
-
 # A whole build runs each test once, so optimizing the test code costs more time than it saves.
 if(RALLY_UNITY)
   set(test_optimization -O0)

@@ -99,7 +99,7 @@ rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py)
 rally_part(faults "* clusters under faults of networks, disks, clocks and operators; needs root" TARGETS product NEEDS namespaces fuse tun go etcd)
 set(faults COMMAND tests/faults/run --peer none)
 rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-*,-member-*,-link-slow --disk-size 100MiB --minutes 0.2 --seed 2)
-rally_check(faults-units ci 30 CORES ALL ENV CGO_ENABLED=0 COMMAND env -C tests/faults /usr/bin/go test -v ./...)
+rally_check(faults-units ci 30 CORES ALL ENV CGO_ENABLED=0 COMMAND env -C tests/faults go test -v ./...)
 rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1
   COMMAND tests/faults/run --faults all,-operator-* --minutes 1.5 --seed 1)
 rally_check(faults-threads ci 100 ENV RALLYPOINT_THREADS=4 ${faults} --faults all,-operator-* --minutes 1.5 --seed 1)
@@ -212,11 +212,11 @@ unit_checks(conda- extra "" ${unit_programs})
 rally_check(conda extra 500 PYTEST tests/process tests/released --jobs ${process_jobs})
 rally_check(conda-builds extra 350 NEEDS release static-binary PYTEST tests/conda --jobs 1)  # Each job would build the wheel.
 
-rally_part(conformance "  the own tests of PyTorch and python-etcd; with root and micromamba, of etcd and Kubernetes" TARGETS product NEEDS suites)
+rally_part(conformance "  the own tests of PyTorch and python-etcd; with root and Go, of etcd and Kubernetes" TARGETS product NEEDS suites)
 rally_check(pytorch extra 600 CORES ALL NEEDS torch COMMAND tests/conformance/pytorch_suite.sh)
 rally_check(python-etcd extra 100 CORES ALL COMMAND tests/conformance/python_etcd_suite.sh)
 rally_check(go-expectations extra 5 PYTEST tests/conformance/test_go_expectations.py --jobs 1)
-rally_check(go-suites extra 3000 CORES ALL NEEDS namespaces micromamba COMMAND tests/conformance/go_suites.py)
+rally_check(go-suites extra 3000 CORES ALL NEEDS namespaces go COMMAND tests/conformance/go_suites.py)
 
 rally_part(kubernetes "  the Helm chart on a real Kubernetes; needs micromamba, and without root it is only rendered" TARGETS product
   NEEDS micromamba kubernetes-tools)

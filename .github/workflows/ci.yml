@@ -31,14 +31,15 @@ jobs:
       # The tests make namespaces and mounts, and leave processes that an init must reap.
       options: --privileged --init
     steps:
-      - name: Install git, so that the checkout has a history
+      - name: Install Python, and git so that the checkout has a history
         run: |
-          apt-get update && apt-get install -y --no-install-recommends ca-certificates git
+          apt-get update && apt-get install -y --no-install-recommends ca-certificates git python3
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0 # The tests compare with earlier releases.
           persist-credentials: false
+      - run: deploy/install-tools
       - run: .ci/run ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
@@ -64,6 +65,7 @@ jobs:
         run: |
           grep -qF "project(rallypoint VERSION ${GITHUB_REF_NAME#v} " CMakeLists.txt ||
             { echo "The tag $GITHUB_REF_NAME is not the version in CMakeLists.txt."; exit 1; }
+      - run: deploy/install-tools
       - run: deploy/package
       - run: deploy/package --architecture aarch64
       - uses: actions/upload-artifact@v4

@@ -39,7 +39,7 @@ add_library(rallypoint_client ${rally_client_sources} ${light_sources} ${rally_s
 add_library(rallypoint::client ALIAS rallypoint_client)
 set_target_properties(rallypoint_client PROPERTIES
   OUTPUT_NAME rallypoint EXPORT_NAME client VERSION ${PROJECT_VERSION}
-  POSITION_INDEPENDENT_CODE ON UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 16)
+  CXX_STANDARD 20 POSITION_INDEPENDENT_CODE ON UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 16)
 target_compile_features(rallypoint_client PUBLIC cxx_std_20)
 target_compile_options(rallypoint_client PRIVATE -fsigned-char -Wno-missing-field-initializers)
 if(NOT CMAKE_BUILD_TYPE AND NOT CMAKE_CONFIGURATION_TYPES AND NOT CMAKE_CXX_FLAGS MATCHES "-O")

@@ -1,7 +1,7 @@
 # The portable client library: one file that needs only the C library. build_wheels.py configures this for each platform.
 # Debian's protobuf and nghttp2 need Debian's glibc, so they are compiled here from their source packages. The library exports
 # only rp_*, so its protobuf and C++ runtime do not meet those of PyTorch.
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 project(rallypoint_portable LANGUAGES C CXX)
 
 set(SOURCE_PACKAGES "" CACHE PATH "the folder that holds protobuf/ and nghttp2/")

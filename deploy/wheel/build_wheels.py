@@ -71,16 +71,12 @@ def configure_server(architecture: str) -> Path:
         run("cmake", "--preset", "release", "-DRALLY_STATIC=ON", cwd=REPOSITORY)
         return REPOSITORY / "build" / "release"
     folder = CACHE / f"server-{architecture}"
-    triplet = f"{architecture}-linux-gnu"
-    root = server_root(architecture)
     configure(
         REPOSITORY,
         folder,
         CMAKE_TOOLCHAIN_FILE=HERE / f"{architecture}.cmake",
-        CMAKE_SYSROOT=root,
-        CMAKE_CXX_FLAGS="-O2 -g1 -Wno-psabi",
-        # The compiler would prefer its own copies of glibc and libstdc++, which get no security updates.
-        CMAKE_EXE_LINKER_FLAGS=f"-B{root}/usr/lib/{triplet} -L{root}/usr/lib/gcc/{triplet}/12",
+        CMAKE_SYSROOT=server_root(architecture),
+        CMAKE_CXX_FLAGS="-O2 -g1",
         RALLY_UNITY="ON",
         RALLY_STATIC="ON",
     )

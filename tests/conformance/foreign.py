@@ -79,7 +79,7 @@ def go_program(package, module, version=ETCD_MODULES_VERSION):
     if built.exists() or isolated():
         return str(built)
     if not shutil.which("go"):
-        raise SystemExit(f"Go is needed to build {package} (Debian: golang-go is too old for it; 1.24 or later)")
+        raise SystemExit(f"Go 1.27 is needed to build {package}")
     say(f"building {package} {version} (once; kept in {CACHE})")
     built.parent.mkdir(parents=True, exist_ok=True)
     # A module of our own around it: `go install` refuses modules that have replace directives.

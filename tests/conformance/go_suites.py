@@ -5,7 +5,7 @@
     tests/conformance/go_suites.py e2e cacher               suites: common, e2e, etcd3, cacher and delegator
     tests/conformance/go_suites.py TestKVGet 'e2e/TestCurl*'    single tests
 
-It needs root and micromamba, which fetches Go. The modules that go/*/go.mod pin are fetched and built in
+It needs root and Go 1.27. The modules that go/*/go.mod pin are fetched and built in
 build/conformance. Each test has a network of its own with only loopback, and writes its output, with that of the
 servers, to build/test-logs/conformance/SUITE/TEST.log. A test that times out unexpectedly runs once more, alone.
 RALLYPOINT_BINARY=path names the server. With an etcd, the list's failures and skips do not apply.
@@ -29,9 +29,6 @@ import foreign
 from go_expectations import Entry, Outcome, differences, innermost_results, parse_entries
 
 TOP = Path(__file__).resolve().parents[2]
-sys.path.insert(0, str(TOP / "tests" / "kubernetes"))
-from node_programs import create_environment, fetch_group
-
 MODULES = TOP / "tests" / "conformance" / "go"
 BUILD = TOP / "build" / "conformance"
 LOGS = TOP / "build" / "test-logs" / "conformance"
@@ -41,8 +38,6 @@ UNSHARE = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"
 TIMEOUT = re.compile(r"deadline ?exceeded|timed out|case timeout|took too long|over allowed threshold", re.IGNORECASE)
 # Compiling takes longer than optimized tests would save. Only the standard library, which does the TLS, is optimized.
 BUILD_FLAGS = ["-gcflags=all=-N -l -dwarf=false", "-gcflags=std=-dwarf=false"]
-# Kubernetes needs a newer Go than that of deploy/packages.txt, which fetches it like a module.
-TOOLCHAINS = {"etcd": "local", "kubernetes": "go1.27.3"}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -83,18 +78,16 @@ class Run:
 
 
 def go(module: str, *arguments: str) -> str:
-    """Runs the pinned Go in a folder of MODULES, and returns its output."""
-    program = fetch_group("conda-go", create_environment) / "bin" / "go"
-    environment = {name: value for name, value in os.environ.items() if name != "GOROOT"} | {
+    """Runs Go in a folder of MODULES, and returns its output."""
+    environment = os.environ | {
         "GOMODCACHE": str(BUILD / "modules"),
         "GOCACHE": str(BUILD / "go-cache"),
         "GOFLAGS": "-modcacherw -buildvcs=false -trimpath",
-        "GOTOOLCHAIN": TOOLCHAINS[module],
         "GOWORK": "off",
         "CGO_ENABLED": "0",
     }
     done = subprocess.run(
-        [program, *arguments], cwd=MODULES / module, env=environment, stdout=subprocess.PIPE, check=False
+        ["go", *arguments], cwd=MODULES / module, env=environment, stdout=subprocess.PIPE, check=False
     )
     if done.returncode != 0:
         raise SystemExit(f"`go {' '.join(arguments)}` failed in {MODULES / module}")
@@ -249,8 +242,8 @@ def main() -> int:
     parser.add_argument("names", nargs="*", default=["*"], metavar="NAME", help="a suite or a test; * is a wildcard")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)) + 1, help="tests at a time")
     options = parser.parse_args()
-    if not shutil.which("micromamba") or subprocess.call([*UNSHARE, "true"]) != 0:
-        raise SystemExit("these tests need root for their namespaces, and micromamba, which fetches Go")
+    if not shutil.which("go") or subprocess.call([*UNSHARE, "true"]) != 0:
+        raise SystemExit("these tests need root for their namespaces, and Go 1.27")
     binary = foreign.find_binary()
     tests = [test for suite in SUITES for test in list_tests(suite)]
     entries = read_entries(tests)

@@ -78,7 +78,7 @@ NEEDS = {
     "chromium": packages("console"),
     "clang": packages("fuzz"),
     "containers": packages("packages"),
-    "go": packages("cluster"),
+    "go": Need("Go 1.27", "deploy/install-packages --check cluster && go -C tests/faults list -m", ("cluster",)),
     "kubernetes-tools": packages("kubernetes"),
     "linters": packages("lint"),
     "s3fs": packages("buckets"),

@@ -86,8 +86,10 @@ def _configure(root: Path, cmake: list[str], preset: str) -> str:
         return ""
     print(configured.stderr, file=sys.stderr)
     message = " ".join(configured.stderr.partition("CMake Error")[2].split())
-    if 'Unrecognized "version"' in message:
-        return "it needs CMake 3.25 or later"
+    if 'Unrecognized "version"' in message or "or higher is required" in message:
+        return "it needs CMake 4.4 or later"
+    if "needs GCC 16" in message:
+        return "it needs GCC 16 or later"
     if "CMakeCache.txt directory" in message:
         _fail(f"{root}/build/{preset} was made in another place; remove that folder")
     missing = re.search(r'(?:Could NOT find|following (?:names|files):|provided by) "?([\w./+-]+)', message)

@@ -1,6 +1,6 @@
 # Writes the definitions of build_info.h. Each build runs this, and the file changes only if the commit has changed.
 #   cmake -DSOURCE=FOLDER -DOUTPUT=FILE -P build_info.cmake
-cmake_minimum_required(VERSION 3.25)
+cmake_minimum_required(VERSION 4.4)
 
 set(commit unknown)
 # Without this condition, an unpacked archive would get the commit of any repository around it.

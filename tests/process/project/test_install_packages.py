@@ -18,6 +18,8 @@ pytestmark = pytest.mark.skipif(not shutil.which("dpkg"), reason="needs dpkg to 
 # apt knows nothing before its first update. Then it offers version 1 of each package, unless the file `offered` names another.
 STAND_INS = {
     "id": "echo 0",
+    "c++": "echo 16.2.0",
+    "cmake": "echo cmake version 4.4.4",
     "micromamba": "echo micromamba was called; exit 1",
     "dpkg-query": "sed 's/^/installed /' installed",
     "apt-cache": """[ -e lists ] || exit 0
@@ -87,13 +89,32 @@ def test_a_system_that_cannot_build_is_sent_to_conda_forge(
     tmp_path: pathlib.Path, command: str, release: str, reason: str
 ) -> None:
     # Nothing is offered, so a command that fails to refuse still builds nothing.
-    code, out = System(tmp_path, release, {"g++": "(none)"}).run(command)
+    code, out = System(tmp_path, release, {"ninja-build": "(none)"}).run(command)
     assert code == 1 and reason in out and "deploy/BUILDING.md" in out
     assert not (tmp_path / "lists").exists()
     if command == "deploy/install-packages":
         assert "deploy/conda-env" in out and "micromamba" not in out
     else:
         assert out.index("Downloading") < out.index("rocksdb=") < out.index("micromamba was called")
+
+
+@pytest.mark.parametrize("command", ["deploy/quickstart", "tests/run"])
+@pytest.mark.parametrize(
+    ("program", "script", "reason"),
+    [
+        ("c++", "echo 12", "older than GCC 16"),
+        ("c++", "exit 127", "older than GCC 16"),
+        ("cmake", "echo cmake version 3.31.6", "older than 4.4"),
+    ],
+    ids=["gcc-12", "no-compiler", "cmake-3.31"],
+)
+def test_a_system_with_older_tools_is_sent_to_conda_forge(
+    tmp_path: pathlib.Path, command: str, program: str, script: str, reason: str
+) -> None:
+    system = System(tmp_path, DEBIAN_13, {"ninja-build": "(none)"})
+    system.add_program(program, script)
+    code, out = system.run(command)
+    assert code == 1 and out.index(reason) < out.index("gxx=16") < out.index("micromamba was called")
 
 
 @pytest.mark.parametrize(
@@ -107,7 +128,7 @@ def test_missing_packages_are_usable_only_if_sudo_would_work(tmp_path: pathlib.P
     system.add_program("sudo", sudo)
     assert system.run("deploy/install-packages", "--usable", "torch") == (0, "")
     assert system.run("deploy/install-packages", "--usable", "build")[0] == code
-    assert "g++" not in (tmp_path / "installed").read_text()
+    assert "ninja-build" not in (tmp_path / "installed").read_text()
 
 
 @pytest.mark.parametrize("command", ["deploy/quickstart", "tests/run"])
@@ -117,7 +138,7 @@ def test_missing_packages_are_usable_only_if_sudo_would_work(tmp_path: pathlib.P
     ids=["conda", "system", "unknown"],
 )
 def test_the_user_may_choose(tmp_path: pathlib.Path, command: str, release: str, toolchain: str, said: str) -> None:
-    code, out = System(tmp_path, release, {"g++": "(none)"}).run(command, RALLYPOINT_TOOLCHAIN=toolchain)
+    code, out = System(tmp_path, release, {"ninja-build": "(none)"}).run(command, RALLYPOINT_TOOLCHAIN=toolchain)
     assert code != 0 and said in out and ("Downloading" in out) == (toolchain == "conda")
 
 
@@ -153,9 +174,9 @@ def test_a_boost_that_is_too_old_does_not_count_even_if_it_is_installed(tmp_path
     assert {"libboost1.81-dev", "libboost-json1.81-dev", "libboost-url1.81-dev"} <= installed
 
 
-def test_a_newer_system_gets_its_own_boost_and_clang(tmp_path: pathlib.Path) -> None:
-    installed = System(tmp_path, DEBIAN_13, {"libboost-dev": "1.83.0.2", "clang-16": "(none)"}).install("build", "fuzz")
-    assert {"libboost-dev", "libboost-json-dev", "clang-19"} <= installed
+def test_a_newer_system_gets_its_own_boost(tmp_path: pathlib.Path) -> None:
+    installed = System(tmp_path, DEBIAN_13, {"libboost-dev": "1.83.0.2"}).install("build")
+    assert {"libboost-dev", "libboost-json-dev"} <= installed
     assert not [name for name in installed if "1.81" in name]
 
 
@@ -170,6 +191,6 @@ def test_pytorch_is_found_although_apt_had_no_lists(tmp_path: pathlib.Path) -> N
 
 
 def test_a_package_that_is_not_offered_is_named_and_nothing_is_installed(tmp_path: pathlib.Path) -> None:
-    code, out = System(tmp_path, DEBIAN_13, {"clang-tidy-16": "(none)"}).run("deploy/install-packages", "lint")
-    assert code == 1 and "13 (trixie) offers no clang-tidy-16" in out.splitlines()[0]
+    code, out = System(tmp_path, DEBIAN_13, {"clang-tidy-22": "(none)"}).run("deploy/install-packages", "lint")
+    assert code == 1 and "13 (trixie) offers no clang-tidy-22" in out.splitlines()[0]
     assert (tmp_path / "installed").read_text() == ""
