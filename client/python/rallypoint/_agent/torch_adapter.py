@@ -151,7 +151,7 @@ def _variables_of(module: str, function: str) -> tuple[Mapping[str, Any], Mappin
     frame = sys._getframe().f_back
     while frame is not None:
         if frame.f_code.co_name == function and getattr(frame.f_globals.get("__spec__"), "name", "") == module:
-            return frame.f_locals, frame.f_globals
+            return dict(frame.f_locals), frame.f_globals  # Since Python 3.13, f_locals is no dict.
         frame = frame.f_back
     return {}, {}
 
