@@ -57,7 +57,6 @@ func main() {
 	must(flag.CommandLine.Parse(os.Args[3:]))
 	debug.SetGCPercent(200)
 	rand.New(rand.NewSource(1)).Read(noise)
-	rand.Seed(time.Now().UnixNano())
 	var err error
 	folder, err = os.MkdirTemp("", "rallypoint-scale.")
 	must(err)

@@ -72,7 +72,7 @@ var Task = isolate.Task[Config, Result]{Name: "failover", Function: measure}
 
 func measure(config Config) (result Result) {
 	log.SetFlags(log.Lmicroseconds | log.LUTC)
-	rand.Seed(config.Cluster.Seed)
+	random := rand.New(rand.NewSource(config.Cluster.Seed))
 	ctx, cancel := context.WithTimeout(context.Background(), trialTimeout)
 	defer cancel()
 	members, err := cluster.Start(ctx, config.Cluster)
@@ -80,7 +80,9 @@ func measure(config Config) (result Result) {
 		return Result{Error: err.Error()}
 	}
 	for number, fault := range config.Faults {
-		trial, err := runTrial(members, fault, fmt.Sprintf("%d/", number))
+		// The random part spreads the faults over the time between two heartbeats.
+		delay := time.Duration(100_000+random.Intn(100_000)) * time.Microsecond
+		trial, err := runTrial(members, fault, delay, fmt.Sprintf("%d/", number))
 		if err != nil {
 			result.Error = fmt.Sprintf("trial %d (%s): %v", number, fault, err)
 			break
@@ -122,9 +124,8 @@ func awaitStableRoles(ctx context.Context, members *cluster.Cluster) (roles, err
 	}
 }
 
-func (r roles) inject(fault Fault) (began time.Time, heal func()) {
-	// The random part spreads the faults over the time between two heartbeats.
-	time.Sleep(time.Duration(100_000+rand.Intn(100_000)) * time.Microsecond)
+func (r roles) inject(fault Fault, delay time.Duration) (began time.Time, heal func()) {
+	time.Sleep(delay)
 	log.Printf("%s of %s in term %d", fault, r.leader, r.term)
 	began = time.Now()
 	switch fault {
@@ -140,7 +141,7 @@ func (r roles) inject(fault Fault) (began time.Time, heal func()) {
 	}
 }
 
-func runTrial(members *cluster.Cluster, fault Fault, prefix string) (Trial, error) {
+func runTrial(members *cluster.Cluster, fault Fault, delay time.Duration, prefix string) (Trial, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), trialTimeout)
 	defer cancel()
 	stable, err := awaitStableRoles(ctx, members)
@@ -148,12 +149,12 @@ func runTrial(members *cluster.Cluster, fault Fault, prefix string) (Trial, erro
 		return Trial{}, err
 	}
 	if fault == LongFreeze || fault == DiskStall {
-		return stable.longTrial(ctx, fault, prefix)
+		return stable.longTrial(ctx, fault, delay, prefix)
 	}
-	return stable.shortTrial(ctx, fault, prefix)
+	return stable.shortTrial(ctx, fault, delay, prefix)
 }
 
-func (r roles) shortTrial(ctx context.Context, fault Fault, prefix string) (Trial, error) {
+func (r roles) shortTrial(ctx context.Context, fault Fault, delay time.Duration, prefix string) (Trial, error) {
 	interval := putInterval
 	if fault == Kill {
 		interval = killPutInterval
@@ -161,7 +162,7 @@ func (r roles) shortTrial(ctx context.Context, fault Fault, prefix string) (Tria
 	writing, abandon := context.WithCancel(ctx)
 	defer abandon()
 	client := startWriter(writing, r.followers, prefix, interval, r.term)
-	began, heal := r.inject(fault)
+	began, heal := r.inject(fault, delay)
 	select {
 	case <-client.newTerm:
 	case <-ctx.Done():
@@ -176,14 +177,14 @@ func (r roles) shortTrial(ctx context.Context, fault Fault, prefix string) (Tria
 		Puts: lostPuts(puts, present)}, err
 }
 
-func (r roles) longTrial(ctx context.Context, fault Fault, prefix string) (Trial, error) {
+func (r roles) longTrial(ctx context.Context, fault Fault, delay time.Duration, prefix string) (Trial, error) {
 	holder, err := startLeaseHolder(ctx, r.followers, prefix+"lease/")
 	if err != nil {
 		return Trial{}, err
 	}
 	client := startWriter(ctx, r.followers, prefix, putInterval, r.term)
 	leadersClient := startWriter(ctx, []*cluster.Member{r.leader}, prefix+"leader/", leaderPutInterval, r.term)
-	began, heal := r.inject(fault)
+	began, heal := r.inject(fault, delay)
 	time.Sleep(longFault)
 	ended := time.Now()
 	client.stop()

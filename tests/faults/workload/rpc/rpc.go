@@ -162,13 +162,6 @@ func (c *Client) limited(send func(context.Context) error) func(context.Context)
 // Group runs goroutines and waits for them.
 type Group struct{ sync.WaitGroup }
 
-// Go starts a goroutine.
-func (g *Group) Go(run func()) {
-	g.Go(func() {
-		run()
-	})
-}
-
 // Loop starts a client that repeats step until ctx ends.
 func (g *Group) Loop(ctx context.Context, client *Client, step func(context.Context, *Client)) {
 	g.Go(func() {

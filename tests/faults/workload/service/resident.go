@@ -160,7 +160,14 @@ func (r *resident) compete(ctx context.Context, session *concurrency.Session) {
 			r.recordCall(ctx, "lock", start, err)
 		}
 		mayLosePlace = mayLosePlace || err != nil
-		for r.call(ctx, "release", lock.Unlock) != nil && workload.Sleep(ctx, rpc.RetryPause) {
+		release := func(ctx context.Context) error {
+			// After a failed Lock, the library sends no release. The next Lock takes over a key that has remained.
+			if failure := lock.Unlock(ctx); err == nil || !errors.Is(failure, concurrency.ErrLockReleased) {
+				return failure
+			}
+			return nil
+		}
+		for r.call(ctx, "release", release) != nil && workload.Sleep(ctx, rpc.RetryPause) {
 			mayLosePlace = true
 		}
 	}
