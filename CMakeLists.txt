@@ -2,7 +2,7 @@
 # tests/tidy_test.cc checks the finer layers of ARCHITECTURE.md. CMakePresets.json has the presets.
 #
 # The client library becomes a part of other projects, so it asks only for the CMake and the C++ that its first release did.
-cmake_minimum_required(VERSION 3.25...4.4)
+cmake_minimum_required(VERSION 3.25)
 project(rallypoint VERSION 0.4.0 LANGUAGES CXX)
 
 set(CMAKE_CXX_STANDARD 23)
@@ -22,7 +22,7 @@ endif()
 cmake_minimum_required(VERSION 4.4)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 16)
   message(FATAL_ERROR "The server needs GCC 16, and ${CMAKE_CXX_COMPILER} is GCC ${CMAKE_CXX_COMPILER_VERSION}. "
-    "deploy/conda-env brings a compiler and needs no root: see deploy/BUILDING.md.")
+    "If you have installed GCC 16 since the last build, remove ${CMAKE_BINARY_DIR}. Otherwise see deploy/BUILDING.md.")
 endif()
 
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)

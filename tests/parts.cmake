@@ -124,12 +124,12 @@ set(agent_sim TARGETS rallypoint_cluster_sim COMMAND ${python} tests/sim/agents/
 rally_check(agent_sim ci 25 ${agent_sim} --seeds 1:150)
 rally_check(agent_sim_planted_bugs ci 10 ${agent_sim} --bugs all)
 
-rally_part(current-torch "+ the plug-in on a current PyTorch, which takes 5.4 GB; CI runs the main scenarios" TARGETS product NEEDS current-torch)
+rally_part(current-torch "+ the plug-in on a current PyTorch, which takes 5.4 GB; CI runs the main scenarios" TARGETS product NEEDS python current-torch)
 rally_check(current-torch-main ci 150 PYTEST ${plug_in} -m current_torch)
 rally_files_matching(torch_tests "(import|from) (torch|training)[ .]?" ${plug_in}/test_*.py)
 rally_check(current-torch extra 900 PYTEST ${torch_tests} -m "not current_torch")
 
-rally_part(beside-c10d "+ faults during saves, under both c10d and the plug-in; CI runs a sample" TARGETS product NEEDS current-torch)
+rally_part(beside-c10d "+ faults during saves, under both c10d and the plug-in; CI runs a sample" TARGETS product NEEDS python current-torch)
 set(kept_work PYTEST tests/beside_c10d/test_kept_work.py)
 rally_check(beside-c10d-sample ci 100 ${kept_work} -m current_torch)
 rally_check(beside-c10d extra 2000 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
@@ -155,7 +155,7 @@ rally_check(proxies ci 30 PYTEST tests/proxies)
 rally_part(buckets "+ backups in a mounted bucket; needs root and micromamba" TARGETS product NEEDS namespaces fuse micromamba s3fs)
 rally_check(buckets ci 30 PYTEST tests/buckets --jobs 1)  # Each job would fetch the server.
 
-rally_part(lint "+ the linters and type checkers, on the files that are newer than release 0.1.0" TARGETS generated_headers NEEDS linters go npm BACKGROUND)
+rally_part(lint "+ the linters and type checkers, on the files that are newer than release 0.1.0" TARGETS generated_headers NEEDS linters python go npm BACKGROUND)
 rally_check(lint ci 200 CORES ALL COMMAND tests/lint)
 
 rally_part(asan "+ the shorter unit tests under AddressSanitizer and UBSan" PRESET asan TARGETS unit_tests NEEDS clang ENV ${sanitizers} RALLY_SIM_SCALE=2)

@@ -76,7 +76,7 @@ def configure_server(architecture: str) -> Path:
         folder,
         CMAKE_TOOLCHAIN_FILE=HERE / f"{architecture}.cmake",
         CMAKE_SYSROOT=server_root(architecture),
-        CMAKE_CXX_FLAGS="-O2 -g1",
+        CMAKE_CXX_FLAGS="-O2 -g1 -Wno-deprecated-declarations",  # libstdc++ 12 calls its own deprecated functions.
         RALLY_UNITY="ON",
         RALLY_STATIC="ON",
     )

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """etcd's own load generators against a Rallypoint cluster: `etcdctl check perf`, `check datascale`, and the `benchmark` tool.
 
-They come as modules of the Go module proxy (Go 1.24 or later is needed). A run passes if the tool ends with 0 and counts no
+They come as modules of the Go module proxy (Go 1.27 is needed). A run passes if the tool ends with 0 and counts no
 failed request. The figures are the tools' own; `check perf` also judges them. Other settings: see foreign.py.
 """
 import re

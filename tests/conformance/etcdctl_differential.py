@@ -9,7 +9,7 @@ Every sub-command that applies runs in its output formats, error cases too; comp
 clusters start empty and get the same commands in the same order, so revisions must be equal to the digit. What cannot be
 equal is replaced by a name: ids of clusters, members and leases, ports, terms, log indexes, sizes, hashes, durations.
 ALLOWED names each difference that stays, with its reason; all others are failures.
-The current etcdctl and etcd are Go modules (Go 1.24 or later is needed). Other settings: see foreign.py.
+The current etcdctl and etcd are Go modules (Go 1.27 is needed). Other settings: see foreign.py.
 """
 import json
 import os

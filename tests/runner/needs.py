@@ -74,6 +74,7 @@ NEEDS = {
     "fuse": Need("/dev/fuse", "test -c /dev/fuse"),
     "tun": Need("/dev/net/tun", "test -c /dev/net/tun"),
     "micromamba": Need("micromamba", "command -v micromamba"),
+    "python": Need("the Python of .python-version", 'python$(cat .python-version) -c ""'),
     "debian": Need("Debian's packages", "false" if IS_CONDA else "true"),
     "chromium": packages("console"),
     "clang": packages("fuzz"),

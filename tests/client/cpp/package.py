@@ -97,6 +97,21 @@ def build_project(folder: pathlib.Path, prefix: pathlib.Path) -> pathlib.Path:
     return folder / "build"
 
 
+def test_the_tools_of_debian_12_still_build_the_client(tmp_path: pathlib.Path) -> None:
+    """The server needs newer ones, but released programs compile the client with GCC 12 and CMake 3.25."""
+    compiler, cmake = shutil.which("g++-12"), shutil.which("cmake", path="/usr/bin")
+    if not compiler or not cmake:
+        pytest.skip("it needs Debian's g++-12 and cmake")
+    lines = ["cmake_minimum_required(VERSION 3.25)", "project(app CXX)", WAYS["add_subdirectory"]]
+    lines += ["add_executable(hello hello.cc)", "target_link_libraries(hello PRIVATE rallypoint::client)"]
+    (tmp_path / "CMakeLists.txt").write_text("\n".join(lines))
+    (tmp_path / "hello.cc").write_text(blocks_of("client/README.md", "cpp")[0])
+    run(cmake, "-S", tmp_path, "-B", tmp_path / "build", *OPTIONS, f"-DCMAKE_CXX_COMPILER={compiler}")
+    run(cmake, "--build", tmp_path / "build")
+    with Cluster(1) as cluster:
+        assert subprocess.check_output([tmp_path / "build/hello", cluster.nodes[0].client_url], text=True) == "hello\n"
+
+
 def test_a_copy_of_the_examples_is_a_project(prefix: pathlib.Path, tmp_path: pathlib.Path) -> None:
     check_examples(build_project(shutil.copytree(EXAMPLES, tmp_path / "examples"), prefix), merged=False)
 

@@ -43,9 +43,9 @@ def pythons():
 @pytest.mark.parametrize("python", pythons())
 def test_it_works_in_a_bare_environment(wheel, tmp_path, python):
     environment = tmp_path / "venv"
-    subprocess.run([python, "-m", "venv", "--without-pip", str(environment)], check=True)
+    subprocess.run([python, "-m", "venv", str(environment)], check=True)
     installed = environment / "bin" / "python"
-    subprocess.run([PYTHON, "-m", "pip", "-q", "--python", str(installed), "install", "--no-index", "--no-deps", str(wheel)], check=True)
+    subprocess.run([str(installed), "-m", "pip", "-q", "install", "--no-index", "--no-deps", str(wheel)], check=True)
     used = subprocess.run([str(installed), "-I", "-c", USE], cwd=tmp_path, env={"HOME": str(tmp_path)}, capture_output=True, text=True, check=False, timeout=60)
     assert used.returncode == 0, used.stderr
     command = subprocess.run([str(environment / "bin" / "rallypoint"), "help"], env={}, capture_output=True, text=True, check=False, timeout=10)
