@@ -332,10 +332,14 @@ class Worker:
             sys.path[0] = self._folder
         # Nothing else may refer to this module, or its open files would be closed too late at the exit.
         main = sys.modules["__main__"] = types.ModuleType("__main__")
-        vars(main).update(__builtins__=builtins, __annotations__={})
+        vars(main).update(__builtins__=builtins)
+        if sys.version_info < (3, 14):  # Later, this would hide the script's annotations, which are computed on demand.
+            vars(main).update(__annotations__={})
         if not self._module:
             loader = importlib.machinery.SourceFileLoader("__main__", self._script)
-            vars(main).update(__file__=self._script, __cached__=None, __loader__=loader)
+            vars(main).update(__file__=self._script, __loader__=loader)
+            if sys.version_info < (3, 15):
+                vars(main).update(__cached__=None)
 
     def _script_folder(self) -> str:
         return os.getcwd() if self._module else os.path.dirname(os.path.realpath(self._script))
