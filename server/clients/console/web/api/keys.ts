@@ -56,7 +56,7 @@ export interface KeyChange {
 export async function readChanges(newest: KeyValue): Promise<{ changes: KeyChange[]; next?: Id }> {
   const changes: KeyChange[] = [];
   let change: KeyChange = { pair: newest };
-  for (let bytes = 0; changes.length < kChangesMax && bytes < kHistoryBytesMax; ) {
+  for (let bytes = 0; changes.length < kChangesMax && bytes < kHistoryBytesMax;) {
     const readAt = addToId(change.pair.mod_revision, -1);
     const older =
       change.pair.version > 1 ? await readKey({ key: newest.key, revision: readAt }).catch(ifCompacted) : null;
