@@ -141,7 +141,8 @@ class WarmInterpreters(WorkerHooks):
         self._allow_starts()
         self._closed, self._is_filled = threading.Event(), threading.Event()
         intercept_starts(_take_waiting)
-        threading.Thread(target=self._keep, name="rallypoint-warm", daemon=True).start()
+        # Since Python 3.14, a new process has the name of this thread at first, so that must not be READY_NAME.
+        threading.Thread(target=self._keep, name="rallypoint-refill", daemon=True).start()
         self._is_filled.wait(5.0)  # The first round is warm too, so that all rounds behave alike.
 
     @staticmethod
