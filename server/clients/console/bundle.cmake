@@ -40,9 +40,10 @@ function(rally_console_files)
     endforeach()
 
     file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${web}/*)
-    file(MAKE_DIRECTORY ${out})
+    # The paths in web/tsconfig.json name Debian's modules, which esbuild would mix with those of RALLY_NODE_MODULES.
+    file(CONFIGURE OUTPUT ${out}/tsconfig.json CONTENT [[{"compilerOptions": {"strict": true, "target": "ES2020"}}]])
     add_custom_command(OUTPUT ${embedded}
-      COMMAND ${CMAKE_COMMAND} -E env NODE_PATH=${RALLY_NODE_MODULES} ${ESBUILD} console=${web}/main.tsx --outdir=${out}
+      COMMAND ${CMAKE_COMMAND} -E env NODE_PATH=${RALLY_NODE_MODULES} ${ESBUILD} console=${web}/main.tsx --outdir=${out} --tsconfig=tsconfig.json
         --bundle --minify --jsx=automatic --target=es2020 --log-level=warning "--define:process.env.NODE_ENV=\"production\""
       COMMAND ${CMAKE_COMMAND} -E copy ${web}/index.html ${web}/icon.svg ${out}
       COMMAND ${CMAKE_COMMAND} -E cat ${RALLY_REACT_LICENSE} ${RALLY_DIFF_LICENSE} > licenses.txt
