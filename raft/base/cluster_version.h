@@ -81,6 +81,8 @@ inline constexpr ClusterVersion kNoUnknownFields = ClusterVersion::k6;
 inline constexpr ClusterVersion kEtcdHashes = ClusterVersion::k6;
 /// A follower chooses the format of its snapshot.
 inline constexpr ClusterVersion kSnapshotFormats = ClusterVersion::k6;
+/// The engine compresses its blob files with LZ4. A build of an earlier release may lack that codec.
+inline constexpr ClusterVersion kCompressedBlobs = ClusterVersion::k8;
 
 // Users and quotas
 /// There are users, roles and permissions.
