@@ -46,8 +46,10 @@ func updateRequest(key string, revision int64, size int, lease int64) message {
 	return txn
 }
 
+func hasSucceeded(txnAnswer message) bool { return txnAnswer.numberAt(2) != 0 }
+
 func revisionAfterUpdate(answer message) int64 {
-	if hasSucceeded := answer.numberAt(2) != 0; hasSucceeded {
+	if hasSucceeded(answer) {
 		return answer.revision()
 	}
 	return answer.at(3).at(1).at(2).numberAt(3)
@@ -89,23 +91,29 @@ func (c *client) status() status {
 
 type watchCounts struct{ created, canceled, events, withPrevious atomic.Int64 }
 
-// watch follows a prefix with prev_kv, as Kubernetes does.
-func (c *client) watch(prefix string, fromRevision int64, counts *watchCounts) {
+// count takes a WatchResponse.
+func (counts *watchCounts) count(response message) {
 	const created, canceled, events = 3, 4, 11
-	request := message{}.bytes(1, prefixed(prefix).number(3, fromRevision).number(6, 1))
-	c.open("Watch/Watch", request, &stream{onEnd: func(message) {}, onMessage: func(response message) {
-		response.each(func(field int, _ int64, event message) {
-			switch field {
-			case created:
-				counts.created.Add(1)
-			case canceled:
-				counts.canceled.Add(1)
-			case events:
-				counts.events.Add(1)
-				if event.at(3) != nil {
-					counts.withPrevious.Add(1)
-				}
+	response.each(func(field int, _ int64, event message) {
+		switch field {
+		case created:
+			counts.created.Add(1)
+		case canceled:
+			counts.canceled.Add(1)
+		case events:
+			counts.events.Add(1)
+			if event.at(3) != nil {
+				counts.withPrevious.Add(1)
 			}
-		})
-	}})
+		}
+	})
+}
+
+// countEnd takes the end of a stream for a cancellation, because its client would lose the watcher too.
+func (counts *watchCounts) countEnd(message) { counts.canceled.Add(1) }
+
+// watch follows a prefix with prev_kv.
+func (c *client) watch(prefix string, fromRevision int64, counts *watchCounts) {
+	request := message{}.bytes(1, prefixed(prefix).number(3, fromRevision).number(6, 1))
+	c.open("Watch/Watch", request, &stream{onEnd: counts.countEnd, onMessage: counts.count})
 }

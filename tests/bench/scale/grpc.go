@@ -45,6 +45,7 @@ type stream struct {
 }
 
 type client struct {
+	socket                net.Conn
 	mutex                 sync.Mutex
 	hasRoom, hasOutput    *sync.Cond
 	out                   []byte
@@ -62,7 +63,7 @@ func word(n int) []byte { return binary.BigEndian.AppendUint32(nil, uint32(n)) }
 func dial(address string) *client {
 	socket, err := net.Dial("tcp", address)
 	must(err)
-	c := &client{streams: map[uint32]*stream{}, nextID: 1, streamsMax: math.MaxInt, window: defaultWindowBytes,
+	c := &client{socket: socket, streams: map[uint32]*stream{}, nextID: 1, streamsMax: math.MaxInt, window: defaultWindowBytes,
 		initialWindow: defaultWindowBytes, headerTable: map[[2]string]int{}}
 	c.hasRoom, c.hasOutput = sync.NewCond(&c.mutex), sync.NewCond(&c.mutex)
 	c.out = []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
@@ -143,6 +144,8 @@ func (c *client) cancel(s *stream) {
 	}
 }
 
+func (c *client) close() { c.socket.Close() }
+
 func (c *client) hasClosed() bool {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
@@ -209,6 +212,15 @@ func (s *stream) onData(body []byte) {
 
 // open starts a call with one request, and waits until the connection has taken it. With onMessage, the stream stays open.
 func (c *client) open(method string, request message, s *stream) {
+	c.openWith(method, appendFramed(make([]byte, 0, messagePrefixBytes+len(request)), request), s)
+}
+
+func appendFramed(requests []byte, request message) []byte {
+	return append(binary.BigEndian.AppendUint32(append(requests, 0), uint32(len(request))), request...)
+}
+
+// openWith takes any number of requests from appendFramed.
+func (c *client) openWith(method string, requests []byte, s *stream) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	for len(c.streams) >= c.streamsMax && !c.isClosed {
@@ -225,8 +237,18 @@ func (c *client) open(method string, request message, s *stream) {
 	c.nextID += 2
 	c.streams[s.id] = s
 	c.addFrame(headersFrame, endHeaders, s.id, c.encodeHeaders(method, s.timer != nil))
-	rest := binary.BigEndian.AppendUint32(make([]byte, 1, messagePrefixBytes+len(request)), uint32(len(request)))
-	for rest = append(rest, request...); len(rest) > 0 && !s.hasEnded; {
+	c.addData(s, requests)
+}
+
+// send adds a request to an open stream.
+func (c *client) send(s *stream, request message) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	c.addData(s, appendFramed(nil, request))
+}
+
+func (c *client) addData(s *stream, rest []byte) {
+	for len(rest) > 0 && !s.hasEnded {
 		n := smallest(len(rest), frameBytesMax, c.window, c.initialWindow+s.credit)
 		if n <= 0 {
 			c.hasRoom.Wait()

@@ -33,6 +33,11 @@ func smallest(first int, others ...int) int {
 	return first
 }
 
+func raise(highest *atomic.Int64, value int64) {
+	for old := highest.Load(); old < value && !highest.CompareAndSwap(old, value); old = highest.Load() {
+	}
+}
+
 func waitFor(limit time.Duration, holds func() bool) bool {
 	for end := time.Now().Add(limit); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if holds() {
@@ -90,6 +95,22 @@ func fill(m *member) []int64 {
 	return revisions
 }
 
+func milliseconds(d time.Duration) float64 { return d.Seconds() * 1e3 }
+
+// measureOwnPauses records how late a sleeping goroutine wakes. Each measured time can have that error.
+func measureOwnPauses() *latencies {
+	const interval = 5 * time.Millisecond
+	pauses := &latencies{}
+	go func() {
+		for {
+			due := time.Now().Add(interval)
+			time.Sleep(interval)
+			pauses.add(time.Since(due))
+		}
+	}()
+	return pauses
+}
+
 // latencies counts times in buckets that grow by 2 %, from 1 µs to several minutes.
 type latencies [1000]atomic.Int64
 
@@ -98,6 +119,12 @@ const bucketGrowth = 1.02
 func (l *latencies) add(taken time.Duration) {
 	bucket := math.Log(math.Max(1, float64(taken.Microseconds()))) / math.Log(bucketGrowth)
 	l[smallest(int(math.Ceil(bucket)), len(l)-1)].Add(1)
+}
+
+func (l *latencies) clear() {
+	for i := range l {
+		l[i].Store(0)
+	}
 }
 
 func (l *latencies) count() (sum int64) {

@@ -21,9 +21,9 @@ import (
 
 var (
 	options     = flag.String("options", "", "further options of the members")
-	memberCount = flag.Int("members", 3, "mix, calls, open, overload: the size of the cluster")
+	memberCount = flag.Int("members", 3, "mix, calls, open, overload, watchers: the size of the cluster")
 	roundTrip   = flag.Duration("rtt", 0, "the round trip between members, once the data is loaded")
-	count       = flag.Int("n", 1000, "keys; mix, open, overload: nodes")
+	count       = flag.Int("n", 1000, "keys; mix, open, overload: nodes; watchers: watchers")
 	valueBytes  = flag.Int("value", 10000, "bytes of a pod or other value")
 	periods     = flag.Int("periods", 10, "compaction periods, or updates per key")
 	rate        = flag.Int("rate", 0, "writes a second; mix: 0 is as fast as the server goes; overload: the capacity, or 0 to measure it")
@@ -40,7 +40,7 @@ var (
 var works = map[string]func(){
 	"follower": returnFollower, "join": joinMember, "mix": runMix, "rewrite": rewriteAndCompact,
 	"cold": updateColdValues, "list": listBesideCreations, "history": keepHistory, "large": loadAndRestart,
-	"calls": makeSmallCalls, "open": runOpenMix, "overload": runOverload,
+	"calls": makeSmallCalls, "open": runOpenMix, "overload": runOverload, "watchers": runWatcherBurst,
 }
 
 func main() {
@@ -49,7 +49,7 @@ func main() {
 	}
 	if len(os.Args) < 3 || works[os.Args[1]] == nil {
 		fmt.Println("usage: scale table --help")
-		fmt.Println("       scale follower|join|mix|rewrite|cold|list|history|large|calls|open|overload BINARY [flags]")
+		fmt.Println("       scale follower|join|mix|rewrite|cold|list|history|large|calls|open|overload|watchers BINARY [flags]")
 		flag.PrintDefaults()
 		os.Exit(2)
 	}

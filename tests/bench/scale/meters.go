@@ -54,6 +54,12 @@ func (m *member) cpuMicroseconds() float64 {
 	return float64(used.Nano()) / 1e3
 }
 
+func ownCPUSeconds() float64 {
+	var usage syscall.Rusage
+	must(syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return float64(usage.Utime.Nano()+usage.Stime.Nano()) / 1e9
+}
+
 func sumOfMembers(figure func(*member) float64) (sum float64) {
 	for _, m := range members {
 		sum += figure(m)

@@ -43,7 +43,10 @@ type openWrite struct {
 type openMix struct {
 	queues                    []chan *openWrite // one for each connection
 	unanswered                sync.WaitGroup
-	answered, revision        atomic.Int64
+	answered, conflicts       atomic.Int64 // A conflict is an answer that says that the compare has failed.
+	revision                  atomic.Int64 // the highest of all answers
+	queueTimes                latencies    // from when a write was due until its connection took it
+	lateness                  latencies    // the part of that time for which this program was busy
 	eventLease, eventsOnLease atomic.Int64
 	seen                      watchCounts
 
@@ -183,6 +186,7 @@ func (x *openMix) sendQueued(m *member, queue chan *openWrite) {
 		}
 		c.open("KV/Txn", updateRequest(w.key, w.revision, w.size, w.lease),
 			&stream{deadline: w.due.Add(callTimeout), onEnd: func(answer message) { x.finish(w, answer) }})
+		x.queueTimes.add(time.Since(w.due))
 	}
 }
 
@@ -191,7 +195,10 @@ func (x *openMix) finish(w *openWrite, answer message) {
 	w.onEnd(time.Since(w.due), answer != nil)
 	if answer != nil {
 		x.answered.Add(1)
-		x.revision.Store(answer.revision())
+		raise(&x.revision, answer.revision())
+		if !hasSucceeded(answer) {
+			x.conflicts.Add(1)
+		}
 		w.revision, w.writes = revisionAfterUpdate(answer), w.writes+1
 		switch {
 		case w.home == nil:
@@ -236,6 +243,7 @@ func (x *openMix) offer(perSecond float64, length time.Duration) *outcomes {
 	defer timer.file.Close()
 	for due := began; due.Sub(began) < length; due = due.Add(time.Duration(rand.ExpFloat64() / perSecond * 1e9)) {
 		timer.sleepUntil(due)
+		x.lateness.add(time.Since(due))
 		x.start(rand.Int(), due, all.record)
 	}
 	return all

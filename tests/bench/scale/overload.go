@@ -116,10 +116,11 @@ func (x *openMix) secondsOfRecovery() (seconds float64) {
 
 // quietClients have a connection each, and make their calls for -time.
 type quietClients struct {
-	puts       outcomes
-	renewals   latencies
-	lostLeases atomic.Int64
-	running    sync.WaitGroup
+	puts               outcomes
+	answered, revision atomic.Int64
+	renewals           latencies
+	lostLeases         atomic.Int64
+	running            sync.WaitGroup
 }
 
 func startQuietClients() *quietClients {
@@ -142,6 +143,10 @@ func (q *quietClients) put(c *client, key string) {
 		time.Sleep(time.Until(due))
 		answer := c.tryUntil(due.Add(callTimeout), "KV/Put", keyed(key).bytes(2, randomValue(leaseBytes)))
 		q.puts.record(time.Since(due), answer != nil)
+		if answer != nil {
+			q.answered.Add(1)
+			raise(&q.revision, answer.revision())
+		}
 	})
 }
 
@@ -161,6 +166,24 @@ func (q *quietClients) renew(c *client, lease int64) {
 	}
 }
 
+// reportLastingOverload waits for both times, and counts in the second.
+func (x *openMix) reportLastingOverload(quiet *quietClients, capacity float64, skipped, counted time.Duration) {
+	// Each applied write makes one revision. So do the revocations of event leases, which are a thousand times rarer.
+	applied := func() int64 { return max(x.revision.Load(), quiet.revision.Load()) }
+	acknowledged := func() int64 { return x.answered.Load() - x.conflicts.Load() + quiet.answered.Load() }
+	time.Sleep(skipped)
+	began, cpu, ownCPU := time.Now(), sumOfMembers((*member).cpuMicroseconds), ownCPUSeconds()
+	appliedBefore, acknowledgedBefore, conflicts := applied(), acknowledged(), x.conflicts.Load()
+	report(answeredShare, 100*x.answersPerSecond(0, counted)/capacity)
+	seconds := time.Since(began).Seconds()
+	report("of that, failed compares", 100*float64(x.conflicts.Load()-conflicts)/seconds/capacity)
+	if writes := applied() - appliedBefore; writes > 0 {
+		report("applied writes that were answered too late, %", max(0, 100-100*float64(acknowledged()-acknowledgedBefore)/float64(writes)))
+	}
+	report("CPU of the members, % of a core", (sumOfMembers((*member).cpuMicroseconds)-cpu)/seconds/1e4)
+	report("CPU of the load program, % of a core", 100*(ownCPUSeconds()-ownCPU)/seconds)
+}
+
 func runOverload() {
 	if *duration <= 0 {
 		must(errors.New("the work 'overload' needs -time"))
@@ -175,7 +198,8 @@ func runOverload() {
 	firstTerm, quiet := members[0].client(0).status().term, startQuietClients()
 	// At first the queues are short, so even a server without admission answers in time.
 	skipped := time.Duration(smallest(int(2*callTimeout), int(*duration/2)))
-	wait := inBackground(func() { report(answeredShare, 100*x.answersPerSecond(skipped, *duration-skipped)/capacity) })
+	wait := inBackground(func() { x.reportLastingOverload(quiet, capacity, skipped, *duration-skipped) })
+	x.queueTimes.clear()
 	all := x.offer(overloadFactor*capacity, *duration)
 	recovery := x.secondsOfRecovery()
 	wait()
@@ -190,4 +214,6 @@ func runOverload() {
 	report("failures of quiet clients", quiet.puts.failures())
 	report("p99 of quiet clients, ms", quiet.puts.milliseconds(.99))
 	report("cancelled watchers", float64(x.seen.canceled.Load()))
+	report("p99 of the wait for a connection, ms", x.queueTimes.milliseconds(.99))
+	report("p99 of the load program's lateness, ms", x.lateness.milliseconds(.99))
 }

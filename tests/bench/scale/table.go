@@ -30,7 +30,7 @@ type row struct {
 const catchUpFlags = "-rate 1500 -rtt 30ms"
 
 var overloadGoals = map[string]string{answeredShare: "70", "longest renewal, ms": "1000", "elections": "0",
-	recoverySeconds: "2", "failures of quiet clients": "0", "p99 of quiet clients, ms": "250"}
+	recoverySeconds: "1", "cancelled watchers": "0", "failures of quiet clients": "0", "p99 of quiet clients, ms": "250"}
 
 var rows = []row{
 	{name: "follower", about: "a follower returns after 30 s: 1 GB, 15 MB/s, round trips of 30 ms",
@@ -48,6 +48,8 @@ var rows = []row{
 		count: 200, isRepeated: true, goals: overloadGoals},
 	{name: "overload-disk", about: "three times the capacity of members with disks of 10 MB/s", work: "overload",
 		flags: "-disk 10", count: 200, isRepeated: true, goals: overloadGoals},
+	{name: "watchers", about: "a million watchers are created on 100 connections, and closed", work: "watchers",
+		count: 1_000_000, goals: map[string]string{creationWait: "100", closingWait: "100", "elections": "0"}},
 	{name: "lasting", about: "the mix for 30 minutes, at 80 % of that rate", work: "mix", count: 1000,
 		time: 30 * time.Minute, withoutEtcd: true,
 		goals: map[string]string{"write stalls": "0", "elections": "0",
