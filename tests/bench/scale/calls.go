@@ -25,23 +25,24 @@ func (c *client) put(key string, size int) (revision int64) {
 	return c.call("KV/Put", keyed(key).bytes(2, randomValue(size))).revision()
 }
 
-// update is Kubernetes's write: if the key is at `revision`, it is put, and else read. Size 0 deletes it.
+// update is Kubernetes's write: if the key is at `revision`, it is put, and else read. A nil value deletes it.
 // The result is the key's revision.
-func (c *client) update(key string, revision int64, size int, lease int64) int64 {
-	return revisionAfterUpdate(c.call("KV/Txn", updateRequest(key, revision, size, lease)))
+func (c *client) update(key string, revision int64, value []byte, lease int64) int64 {
+	return revisionAfterUpdate(c.call("KV/Txn", updateRequest(key, revision, value, lease)))
 }
 
-func updateRequest(key string, revision int64, size int, lease int64) message {
+func updateRequest(key string, revision int64, value []byte, lease int64) message {
 	const compare, success, failure, byModRevision = 1, 2, 3, 2
+	size := len(value)
 	txn := make(message, 0, size+400)
 	txn = txn.bytes(compare, message{}.number(2, byModRevision).text(3, key).number(6, revision))
 	txn = txn.bytes(failure, message{}.bytes(1, keyed(key)))
-	if size == 0 {
+	if value == nil {
 		txn = txn.bytes(success, message{}.bytes(3, keyed(key)))
 	} else { // The value comes last, so that it is copied only once.
 		put := keyed(key).number(3, lease).header(2, size)
 		operation := append(message{}.header(2, len(put)+size), put...)
-		txn = append(append(txn.header(success, len(operation)+size), operation...), randomValue(size)...)
+		txn = append(append(txn.header(success, len(operation)+size), operation...), value...)
 	}
 	return txn
 }

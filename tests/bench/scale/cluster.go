@@ -108,7 +108,7 @@ func (m *member) start() {
 	defer log.Close()
 	m.process = exec.Command(arguments[0], arguments[1:]...)
 	m.process.Stdout, m.process.Stderr = log, log
-	if *diskRate > 0 {
+	if *diskRate > 0 || *syncTime > 0 {
 		startOnSlowDisk(m.process)
 	} else {
 		must(m.process.Start())

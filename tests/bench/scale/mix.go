@@ -1,12 +1,12 @@
 package main
 
-// The mix is a model of a Kubernetes with -n nodes and ten pods each. Its shares and sizes are assumed.
+// The mix is a model of Kubernetes 1.38 with -n nodes and ten pods each. Its shares and sizes are assumed.
 //
 // A period stands for five minutes. In it each node has 30 lease updates (500 B), a status (6 KB), 6 events
 // (700 B, 1,000 on one etcd lease) and 9 writes of pods: a random pod is deleted, and its successor is created
 // and updated four times. Then the period before is compacted. Events last two periods instead of twelve.
-// Each member has one API server, which watches all but the events with prev_kv, and counts each kind five
-// times a period.
+// Each member has one API server, which caches all but the events (watch_cache.go), and counts each kind five
+// times a period. Each node also makes five gets in a period. objects.go makes the values.
 
 import (
 	"fmt"
@@ -24,6 +24,7 @@ const (
 	leaseWrites, nodeWrites           = 30, 1
 	eventWrites, podWrites            = 6, 9
 	writesPerNode                     = leaseWrites + nodeWrites + eventWrites + podWrites
+	getsPerNode                       = 5
 	mixCallers                        = 250
 )
 
@@ -43,8 +44,8 @@ type mixCaller struct {
 type mix struct {
 	callers                    []mixCaller
 	serial, sentBytes, watched atomic.Int64
-	seen                       watchCounts
-	settled                    latencies // of all periods but the first
+	apiServers
+	settled latencies // of all periods but the first
 
 	leaseMutex  sync.Mutex
 	eventLeases []int64 // of this period
@@ -61,38 +62,41 @@ func (x *mix) newObject(prefix string) object {
 	return object{key: keyOf(prefix, int(x.serial.Add(1)))}
 }
 
-func (c *mixCaller) write(o *object, size int) {
-	o.revision = c.client.update(o.key, o.revision, size, 0)
-	c.sentBytes.Add(int64(size + len(o.key)))
+func (c *mixCaller) write(o *object) { c.update(o, objectFor(o.key)) }
+
+func (c *mixCaller) update(o *object, value []byte) {
+	o.revision = c.client.update(o.key, o.revision, value, 0)
+	c.sentBytes.Add(int64(len(value) + len(o.key)))
 	c.watched.Add(1)
 }
 
-func (c *mixCaller) create(prefix string, n, size int) []object {
+func (c *mixCaller) create(prefix string, n int) []object {
 	made := make([]object, n)
 	for i := range made {
 		made[i] = c.newObject(prefix)
-		c.write(&made[i], size)
+		c.write(&made[i])
 	}
 	return made
 }
 
 func (c *mixCaller) writeAny(turn int) {
+	c.mayStartGet()
 	switch kind := rand.Intn(writesPerNode); {
 	case kind < leaseWrites:
-		c.write(&c.leases[turn%len(c.leases)], leaseBytes)
+		c.write(&c.leases[turn%len(c.leases)])
 	case kind < leaseWrites+nodeWrites:
-		c.write(&c.nodes[rand.Intn(len(c.nodes))], nodeBytes)
+		c.write(&c.nodes[rand.Intn(len(c.nodes))])
 	case kind < leaseWrites+nodeWrites+eventWrites:
 		key := c.newObject(events).key
-		members[0].client(turn).update(key, 0, eventBytes, c.eventLease())
+		members[0].client(turn).update(key, 0, objectFor(key), c.eventLease())
 		c.sentBytes.Add(int64(eventBytes + len(key)))
 	case c.podWritesLeft == 0:
 		c.pod, c.podWritesLeft = rand.Intn(len(c.pods)), 5
-		c.write(&c.pods[c.pod], 0)
+		c.update(&c.pods[c.pod], nil)
 		c.pods[c.pod] = c.newObject(pods)
 	default:
 		c.podWritesLeft--
-		c.write(&c.pods[c.pod], *valueBytes)
+		c.write(&c.pods[c.pod])
 	}
 }
 
@@ -106,13 +110,14 @@ func (x *mix) eventLease() int64 {
 }
 
 func newMix() *mix {
+	makeObjects()
 	x := &mix{callers: make([]mixCaller, smallest(mixCallers, *count))}
 	share := *count / len(x.callers)
 	spread(len(x.callers), len(x.callers), func(i int) {
 		c := &x.callers[i]
 		c.mix, c.client = x, members[i%len(members)].client(i)
-		c.leases, c.nodes = c.create(nodeLeases, share, leaseBytes), c.create(nodes, share, nodeBytes)
-		c.pods = c.create(pods, 10*share, *valueBytes)
+		c.leases, c.nodes = c.create(nodeLeases, share), c.create(nodes, share)
+		c.pods = c.create(pods, 10*share)
 	})
 	x.watched.Store(0)
 	return x
@@ -162,11 +167,24 @@ func (x *mix) runPeriod(number int) period {
 	return p
 }
 
-func watchAtAllMembers(fromRevision int64, seen *watchCounts) {
-	for _, m := range members {
-		for _, prefix := range []string{nodeLeases, nodes, pods} {
-			dial(m.address).watch(prefix, fromRevision, seen)
+// sampleDisks returns a function that reports the means so far. A data directory grows and shrinks with each flush
+// and compaction, so a peak would depend on the moment. The mix keeps the same history at any rate.
+func sampleDisks() (reportMeans func()) {
+	var isDone atomic.Bool
+	var samples, allMB, engineMB float64
+	wait := inBackground(func() {
+		for more := true; more; more = !isDone.Load() {
+			for _, m := range members {
+				samples, allMB, engineMB = samples+1, allMB+m.diskMB(), engineMB+m.diskMB(".sst", ".blob", "/snap/db")
+			}
+			time.Sleep(250 * time.Millisecond)
 		}
+	})
+	return func() {
+		isDone.Store(true)
+		wait()
+		report("mean disk, MB", allMB/samples)
+		report("mean disk without the log, MB", engineMB/samples)
 	}
 }
 
@@ -175,15 +193,19 @@ func runMix() {
 	x := newMix()
 	isDistant.Store(true)
 	compactAt, firstTerm := c.put("compact_rev_key", 8), c.status().term
-	watchAtAllMembers(compactAt+1, &x.seen)
+	x.startCaches(compactAt)
 	fmt.Println("period | writes/s | µs per write: all members, node thread, RocksDB | written/sent | " +
 		"MB: in use, disk, RocksDB, heap | stalls, term | latency")
 	x.sentBytes.Store(0)
 	var all []period
 	var oldLeases []int64
+	var reportDisks func()
 	began, waitForCleanup := time.Now(), func() {}
 	for len(all) < 3 || time.Since(began) < *duration || *duration == 0 && len(all) < *periods {
 		all = append(all, x.runPeriod(len(all)+1))
+		if len(all) == 1 {
+			reportDisks = sampleDisks()
+		}
 		waitForCleanup()
 		revision, leases := compactAt, oldLeases
 		compactAt, oldLeases, x.eventLeases, x.eventCount = c.status().revision, x.eventLeases, nil, 0
@@ -195,8 +217,10 @@ func runMix() {
 		})
 	}
 	waitForCleanup()
+	reportDisks()
 	reportPeriods(all[1:])
 	report("p99, ms", x.settled.milliseconds(.99))
+	x.reportGets()
 	report("write stalls", sumOfMembers((*member).writeStalls))
 	report("elections", float64(c.status().term-firstTerm))
 }

@@ -33,11 +33,11 @@ type pool struct {
 
 type openWrite struct {
 	pooledObject
-	home  *pool // nil for an event
-	size  int
-	lease int64
-	due   time.Time
-	onEnd func(taken time.Duration, isAnswered bool)
+	home       *pool // nil for an event
+	isDeletion bool
+	lease      int64
+	due        time.Time
+	onEnd      func(taken time.Duration, isAnswered bool)
 }
 
 type openMix struct {
@@ -48,7 +48,7 @@ type openMix struct {
 	queueTimes                latencies    // from when a write was due until its connection took it
 	lateness                  latencies    // the part of that time for which this program was busy
 	eventLease, eventsOnLease atomic.Int64
-	seen                      watchCounts
+	apiServers
 
 	mutex                        sync.Mutex // for the rest
 	leases, nodes, pods, newPods pool
@@ -57,14 +57,15 @@ type openMix struct {
 
 // newOpenMix loads the data, and starts all but the writes.
 func newOpenMix() *openMix {
+	makeObjects()
 	x := &openMix{newPods: pool{prefix: pods}}
-	x.leases, x.nodes = x.load(nodeLeases, *count, leaseBytes), x.load(nodes, *count, nodeBytes)
-	x.pods = x.load(pods, 10**count, *valueBytes)
+	x.leases, x.nodes = x.load(nodeLeases, *count), x.load(nodes, *count)
+	x.pods = x.load(pods, 10**count)
 	c := findLeader().client(0)
 	x.eventLease.Store(c.grant(3660))
 	x.revision.Store(c.status().revision)
 	isDistant.Store(true)
-	watchAtAllMembers(x.revision.Load()+1, &x.seen)
+	x.startCaches(x.revision.Load())
 	for _, m := range members {
 		for range connectionsPerMember {
 			queue := make(chan *openWrite, queuedWritesMax)
@@ -78,11 +79,11 @@ func newOpenMix() *openMix {
 	return x
 }
 
-func (x *openMix) load(prefix string, n, size int) pool {
+func (x *openMix) load(prefix string, n int) pool {
 	made := make([]pooledObject, n)
 	spread(mixCallers, n, func(i int) {
 		key := keyOf(prefix, x.serial+1+i)
-		made[i].object = object{key, members[0].client(i).put(key, size)}
+		made[i].object = object{key, members[0].client(i).update(key, 0, objectFor(key), 0)}
 	})
 	x.serial += n
 	return pool{prefix, made}
@@ -117,20 +118,20 @@ func (x *openMix) replaceEventLeases(c *client) {
 	}
 }
 
-func (x *openMix) create(prefix string, home *pool, size int) *openWrite {
+func (x *openMix) create(prefix string, home *pool) *openWrite {
 	x.serial++
-	w := &openWrite{home: home, size: size}
+	w := &openWrite{home: home}
 	w.key = keyOf(prefix, x.serial)
 	return w
 }
 
 // change creates an object if none is idle, so that no write waits for another.
-func (x *openMix) change(p *pool, size int) *openWrite {
+func (x *openMix) change(p *pool) *openWrite {
 	if len(p.idle) == 0 {
-		return x.create(p.prefix, p, size)
+		return x.create(p.prefix, p)
 	}
 	chosen := rand.Intn(len(p.idle))
-	w := &openWrite{pooledObject: p.idle[chosen], home: p, size: size}
+	w := &openWrite{pooledObject: p.idle[chosen], home: p}
 	p.idle[chosen] = p.idle[0]
 	p.idle = p.idle[1:]
 	return w
@@ -141,25 +142,28 @@ func (x *openMix) chooseWrite() *openWrite {
 	defer x.mutex.Unlock()
 	switch kind := rand.Intn(writesPerNode); {
 	case kind < leaseWrites:
-		return x.change(&x.leases, leaseBytes)
+		return x.change(&x.leases)
 	case kind < leaseWrites+nodeWrites:
-		return x.change(&x.nodes, nodeBytes)
+		return x.change(&x.nodes)
 	case kind < leaseWrites+nodeWrites+eventWrites:
-		w := x.create(events, nil, eventBytes)
+		w := x.create(events, nil)
 		w.lease = x.eventLease.Load()
 		return w
 	}
 	switch x.podTurn++; x.podTurn % (writesPerPod + 1) {
 	case 0:
-		return x.change(&x.pods, 0)
+		w := x.change(&x.pods)
+		w.isDeletion = true
+		return w
 	case 1:
-		return x.create(pods, &x.newPods, *valueBytes)
+		return x.create(pods, &x.newPods)
 	}
-	return x.change(&x.newPods, *valueBytes)
+	return x.change(&x.newPods)
 }
 
 // start never waits, and onEnd must not wait either.
 func (x *openMix) start(connection int, due time.Time, onEnd func(time.Duration, bool)) {
+	x.mayStartGet()
 	w := x.chooseWrite()
 	w.due, w.onEnd = due, onEnd
 	x.unanswered.Add(1)
@@ -181,10 +185,19 @@ func (x *openMix) sendQueued(m *member, queue chan *openWrite) {
 	defer exitOnPanic()
 	for c := dial(m.address); ; {
 		w := <-queue
+		if time.Since(w.due) >= callTimeout { // Its request would only take time from the writes behind it.
+			x.queueTimes.add(callTimeout)
+			x.finish(w, nil)
+			continue
+		}
 		if c.hasClosed() {
 			c = dial(m.address)
 		}
-		c.open("KV/Txn", updateRequest(w.key, w.revision, w.size, w.lease),
+		var value []byte
+		if !w.isDeletion {
+			value = objectFor(w.key)
+		}
+		c.open("KV/Txn", updateRequest(w.key, w.revision, value, w.lease),
 			&stream{deadline: w.due.Add(callTimeout), onEnd: func(answer message) { x.finish(w, answer) }})
 		x.queueTimes.add(time.Since(w.due))
 	}
@@ -203,7 +216,7 @@ func (x *openMix) finish(w *openWrite, answer message) {
 		switch {
 		case w.home == nil:
 			x.eventsOnLease.Add(1)
-		case w.size == 0:
+		case w.isDeletion:
 			w.home = nil
 		case w.home == &x.newPods && w.writes == writesPerPod:
 			w.home = &x.pods
@@ -239,13 +252,11 @@ func (o *outcomes) failures() float64 { return float64(o.refused.Load() + o.late
 
 // offer starts writes at the times of a Poisson process. It does not wait for the last answers.
 func (x *openMix) offer(perSecond float64, length time.Duration) *outcomes {
-	all, timer, began := &outcomes{}, newExactTimer(), time.Now()
-	defer timer.file.Close()
-	for due := began; due.Sub(began) < length; due = due.Add(time.Duration(rand.ExpFloat64() / perSecond * 1e9)) {
-		timer.sleepUntil(due)
+	all := &outcomes{}
+	atRandomTimes(perSecond, length, func(due time.Time) {
 		x.lateness.add(time.Since(due))
 		x.start(rand.Int(), due, all.record)
-	}
+	})
 	return all
 }
 
@@ -270,5 +281,6 @@ func runOpenMix() {
 	}
 	report("failed writes", all.failures())
 	report("failed writes, %", 100*all.failures()/float64(all.count()))
+	x.reportGets()
 	report("cancelled watchers", float64(x.seen.canceled.Load()))
 }

@@ -213,6 +213,7 @@ func runOverload() {
 	report(recoverySeconds, recovery)
 	report("failures of quiet clients", quiet.puts.failures())
 	report("p99 of quiet clients, ms", quiet.puts.milliseconds(.99))
+	x.reportGets()
 	report("cancelled watchers", float64(x.seen.canceled.Load()))
 	report("p99 of the wait for a connection, ms", x.queueTimes.milliseconds(.99))
 	report("p99 of the load program's lateness, ms", x.lateness.milliseconds(.99))

@@ -6,17 +6,18 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 )
 
 // isDistant is false while the data is loaded.
 var isDistant atomic.Bool
 
+var relayTimes latencies
+
 type packet struct {
-	due  time.Time
-	size int
-	data [64 << 10]byte
+	arrival time.Time
+	size    int
+	data    [64 << 10]byte
 }
 
 var packets = sync.Pool{New: func() any { return new(packet) }}
@@ -44,8 +45,13 @@ func relay(from, to net.Conn) {
 	defer close(queue)
 	go func() {
 		defer to.Close()
+		timer := newExactTimer()
+		defer timer.file.Close()
 		for p := range queue {
-			sleepUntil(p.due)
+			if isDistant.Load() {
+				timer.sleepUntil(p.arrival.Add(*roundTrip / 2))
+				relayTimes.add(time.Since(p.arrival))
+			}
 			_, _ = to.Write(p.data[:p.size]) // After an error, the other direction closes `from`.
 			packets.Put(p)
 		}
@@ -56,20 +62,7 @@ func relay(from, to net.Conn) {
 		if p.size, err = from.Read(p.data[:]); err != nil {
 			return
 		}
-		if p.due = time.Now(); isDistant.Load() {
-			p.due = p.due.Add(*roundTrip / 2)
-		}
+		p.arrival = time.Now()
 		queue <- p
-	}
-}
-
-// sleepUntil is more exact than Go's timers, which round up to 1 ms.
-func sleepUntil(due time.Time) {
-	for wait := time.Until(due); wait > 0; wait = time.Until(due) {
-		if rest := syscall.NsecToTimespec(int64(wait)); wait < 2*time.Millisecond {
-			_ = syscall.Nanosleep(&rest, nil)
-		} else {
-			time.Sleep(wait - time.Millisecond)
-		}
 	}
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"math/rand"
 	"os"
 	"syscall"
 	"time"
@@ -31,6 +32,16 @@ func (t exactTimer) sleepUntil(due time.Time) {
 	var expirations [8]byte
 	_, err := t.file.Read(expirations[:])
 	must(err)
+}
+
+// atRandomTimes calls `start` at the times of a Poisson process. It catches up if it is late.
+func atRandomTimes(perSecond float64, length time.Duration, start func(due time.Time)) {
+	timer, began := newExactTimer(), time.Now()
+	defer timer.file.Close()
+	for due := began; due.Sub(began) < length; due = due.Add(time.Duration(rand.ExpFloat64() / perSecond * 1e9)) {
+		timer.sleepUntil(due)
+		start(due)
+	}
 }
 
 func mustSucceed(call string, errno syscall.Errno) {

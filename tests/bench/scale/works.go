@@ -45,7 +45,9 @@ func updateColdValues() {
 	dial(m.address).watch(pods, 0, &seen)
 	waitFor(*patience, func() bool { return seen.created.Load() == 1 })
 	order, began, reads := rand.Perm(*count), time.Now(), m.sumOfThreads("node", "io", "syscr:")
-	spread(250, *count, func(i int) { m.client(i).update(keyOf(pods, order[i]), revisions[order[i]], *valueBytes, 0) })
+	spread(250, *count, func(i int) {
+		m.client(i).update(keyOf(pods, order[i]), revisions[order[i]], randomValue(*valueBytes), 0)
+	})
 	if !waitFor(*patience, func() bool { return seen.withPrevious.Load() == int64(*count) }) {
 		must(fmt.Errorf("%d of %d events have arrived with prev_kv", seen.withPrevious.Load(), *count))
 	}
