@@ -1,11 +1,13 @@
 """Sends prepared HTTP/1.1 requests to one member. Python's own client is too slow for thousands of simulated nodes."""
 
+import contextlib
 import json
 import socket
 from collections.abc import Sequence
 from typing import Any
 
 from auth_clients import basic, gateway_paths
+from cluster import Cluster, Node
 
 # So many calls arrive together. A longer queue would look like one long turn.
 WAVE_CALLS = 100
@@ -29,6 +31,7 @@ def rpc_request(name: str, body: Any) -> bytes:
 
 
 LINEARIZABLE_READ = rpc_request("KV/Range", {"key": "AA=="})
+SERIALIZABLE_READ = rpc_request("KV/Range", {"key": "AA==", "serializable": True})
 
 
 class Link:
@@ -63,9 +66,11 @@ class Link:
 class Client:
     """Has one connection for each open call."""
 
-    def __init__(self, port: int, store_port: int) -> None:
-        self.port, self.store_port = port, store_port
-        self.idle = [Link(port) for _ in range(WAVE_CALLS)]
+    def __init__(self, cluster: Cluster, node: Node, store_port: int) -> None:
+        self.cluster, self.node = cluster, node
+        self.port, self.store_port = self.node.client_port, store_port
+        self.cleanup = contextlib.ExitStack()  # For the connections that a scene opens itself.
+        self.idle = [Link(self.port) for _ in range(WAVE_CALLS)]
         self.held: list[Link] = []
 
     def call(self, name: str, body: Any) -> Any:
@@ -89,6 +94,7 @@ class Client:
             self.held.pop().close()
 
     def close(self) -> None:
+        self.cleanup.close()
         for link in self.idle + self.held:
             link.close()
 

@@ -1,6 +1,6 @@
 """Measures the turns of a member's node thread from outside, in CPU time of that thread.
 
-The member must run with --threads=2, so that this thread also serves the client port. Then a linearizable read is
+The member must run with --threads=2, so that this thread also serves the client port. Then a read is
 answered only in a turn, and /version also in a yield. A process of its own sends both. It asks only when the thread has
 worked since the last answer, so that the probes add little to the time that is measured.
 """
@@ -14,7 +14,7 @@ import select
 import time
 from multiprocessing.connection import Connection
 
-from turn_client import LINEARIZABLE_READ, Link, http_request
+from turn_client import Link, http_request
 
 POLL_SECONDS = 0.001
 PROBE_AFTER_MS = 1.0
@@ -67,12 +67,12 @@ class Probe:
             self.is_waiting = True
 
 
-def _run_probes(thread: NodeThread, port: int, pipe: Connection) -> None:
+def _run_probes(thread: NodeThread, port: int, read: bytes, pipe: Connection) -> None:
     # If this process waits for a core, it takes several turns for one.
     with contextlib.suppress(PermissionError):
         os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     began_ms = thread.cpu_ms()
-    turn, silence = (Probe(port, request, began_ms) for request in (LINEARIZABLE_READ, http_request("GET", "/version")))
+    turn, silence = (Probe(port, request, began_ms) for request in (read, http_request("GET", "/version")))
     while True:
         is_asked = bool(select.select([pipe], [], [], POLL_SECONDS)[0])
         now_ms = thread.cpu_ms()
@@ -85,10 +85,10 @@ def _run_probes(thread: NodeThread, port: int, pipe: Connection) -> None:
 
 
 class Meter:
-    def __init__(self, pid: int, port: int) -> None:
+    def __init__(self, pid: int, port: int, read: bytes) -> None:
         self.thread = NodeThread(pid)
         self.pipe, far_end = multiprocessing.Pipe()
-        self.process = multiprocessing.Process(target=_run_probes, args=(self.thread, port, far_end), daemon=True)
+        self.process = multiprocessing.Process(target=_run_probes, args=(self.thread, port, read, far_end), daemon=True)
         self.process.start()
         far_end.close()
 

@@ -19,12 +19,13 @@ class Step:
 
 @dataclasses.dataclass(frozen=True)
 class Scene:
-    """Steps that run in their order on a new member."""
+    """Steps that run in their order on a new cluster."""
 
     name: str
     unit: str
     usual_size: int
     steps: Callable[[int], list[Step]]
+    members: int = 1
 
 
 class Answered(enum.Enum):

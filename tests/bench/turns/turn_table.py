@@ -10,12 +10,13 @@ import sys
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "support"))
 import job_scenes
 import key_scenes
+import stream_scenes
 from cluster import Cluster, find_release, free_ports
-from turn_client import CallFailed, Client
+from turn_client import LINEARIZABLE_READ, SERIALIZABLE_READ, CallFailed, Client
 from turn_meter import Meter, Times
 from turn_steps import Scene
 
-SCENES = job_scenes.SCENES + key_scenes.SCENES
+SCENES = job_scenes.SCENES + key_scenes.SCENES + stream_scenes.SCENES
 FACTOR = 10
 # Larger data misses the caches more often, so linear work grows by somewhat more than FACTOR.
 GROWTH_MAX = 2.5 * FACTOR
@@ -27,16 +28,21 @@ SILENCE_MS_MAX = 200
 
 def measure(binary: str, scene: Scene, size: int, last_row: str = "") -> dict[str, Times | CallFailed]:
     (store_port,) = free_ports(1)
-    options = ["--threads=2", "--bcrypt-cost=4", f"--listen-tcpstore-urls=port=tcp://127.0.0.1:{store_port}"]
+    options = ["--threads=2", "--bcrypt-cost=4"]
+    read = SERIALIZABLE_READ  # A linearizable read would wait for the other members too.
+    if scene.members == 1:
+        read = LINEARIZABLE_READ
+        options.append(f"--listen-tcpstore-urls=port=tcp://127.0.0.1:{store_port}")
     rows: dict[str, Times | CallFailed] = {}
-    with Cluster(1, binary, options) as cluster, contextlib.ExitStack() as stack:
-        node = cluster.nodes[0]
-        node.wait_version_raised()
-        meter = stack.enter_context(contextlib.closing(Meter(node.process.pid, node.client_port)))
-        client = stack.enter_context(contextlib.closing(Client(node.client_port, store_port)))
+    with Cluster(scene.members, binary, options) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.leader()
+        meter = stack.enter_context(contextlib.closing(Meter(node.process.pid, node.client_port, read)))
+        client = stack.enter_context(contextlib.closing(Client(cluster, node, store_port)))
         for step in scene.steps(size):
             try:
                 step.prepare(client)
+                if scene.members > 1:  # Their preparations are bursts too.
+                    meter.thread.wait_until_quiet()
                 meter.take()
                 step.run(client)
                 meter.thread.wait_until_quiet()
