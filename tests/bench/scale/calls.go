@@ -28,13 +28,12 @@ func (c *client) put(key string, size int) (revision int64) {
 // update is Kubernetes's write: if the key is at `revision`, it is put, and else read. A nil value deletes it.
 // The result is the key's revision.
 func (c *client) update(key string, revision int64, value []byte, lease int64) int64 {
-	return revisionAfterUpdate(c.call("KV/Txn", updateRequest(key, revision, value, lease)))
+	return revisionAfterUpdate(c.call("KV/Txn", appendUpdate(make(message, 0, len(value)+400), key, revision, value, lease)))
 }
 
-func updateRequest(key string, revision int64, value []byte, lease int64) message {
+func appendUpdate(txn message, key string, revision int64, value []byte, lease int64) message {
 	const compare, success, failure, byModRevision = 1, 2, 3, 2
 	size := len(value)
-	txn := make(message, 0, size+400)
 	txn = txn.bytes(compare, message{}.number(2, byModRevision).text(3, key).number(6, revision))
 	txn = txn.bytes(failure, message{}.bytes(1, keyed(key)))
 	if value == nil {

@@ -183,6 +183,7 @@ func (x *openMix) write(connection int) (isAnswered bool) {
 
 func (x *openMix) sendQueued(m *member, queue chan *openWrite) {
 	defer exitOnPanic()
+	var request, framed []byte // They are reused, because the connection copies them.
 	for c := dial(m.address); ; {
 		w := <-queue
 		if time.Since(w.due) >= callTimeout { // Its request would only take time from the writes behind it.
@@ -197,7 +198,9 @@ func (x *openMix) sendQueued(m *member, queue chan *openWrite) {
 		if !w.isDeletion {
 			value = objectFor(w.key)
 		}
-		c.open("KV/Txn", updateRequest(w.key, w.revision, value, w.lease),
+		request = appendUpdate(request[:0], w.key, w.revision, value, w.lease)
+		framed = appendFramed(framed[:0], request)
+		c.openWith("KV/Txn", framed,
 			&stream{deadline: w.due.Add(callTimeout), onEnd: func(answer message) { x.finish(w, answer) }})
 		x.queueTimes.add(time.Since(w.due))
 	}

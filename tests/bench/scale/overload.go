@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 
 const (
 	overloadFactor, capacityCallers = 3, 500
+	latenessMillisecondsMax         = 100
 	answeredShare                   = "answered in time, % of the capacity"
 	recoverySeconds, recoveryMax    = "seconds of recovery", 20 * time.Second
 )
@@ -176,7 +178,7 @@ func (x *openMix) reportLastingOverload(quiet *quietClients, capacity float64, s
 	appliedBefore, acknowledgedBefore, conflicts := applied(), acknowledged(), x.conflicts.Load()
 	report(answeredShare, 100*x.answersPerSecond(0, counted)/capacity)
 	seconds := time.Since(began).Seconds()
-	report("of that, failed compares", 100*float64(x.conflicts.Load()-conflicts)/seconds/capacity)
+	report("failed compares, % of the capacity", 100*float64(x.conflicts.Load()-conflicts)/seconds/capacity)
 	if writes := applied() - appliedBefore; writes > 0 {
 		report("applied writes that were answered too late, %", max(0, 100-100*float64(acknowledged()-acknowledgedBefore)/float64(writes)))
 	}
@@ -195,6 +197,10 @@ func runOverload() {
 		capacity = x.measureCapacity()
 	}
 	report("capacity, writes/s", capacity)
+	// With so many open writes, a collection would delay the quiet clients by tenths of a second.
+	runtime.GC()
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(2 << 30)
 	firstTerm, quiet := members[0].client(0).status().term, startQuietClients()
 	// At first the queues are short, so even a server without admission answers in time.
 	skipped := time.Duration(smallest(int(2*callTimeout), int(*duration/2)))
@@ -217,4 +223,7 @@ func runOverload() {
 	report("cancelled watchers", float64(x.seen.canceled.Load()))
 	report("p99 of the wait for a connection, ms", x.queueTimes.milliseconds(.99))
 	report("p99 of the load program's lateness, ms", x.lateness.milliseconds(.99))
+	if x.lateness.milliseconds(.99) > latenessMillisecondsMax {
+		must(errors.New("the load program was too late, so these figures are not those of the members; use an idle machine"))
+	}
 }
