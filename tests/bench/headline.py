@@ -1,11 +1,13 @@
 #!/usr/bin/python3
 """Measures the headline figures on one machine and one commit, and writes them into the manuals.
 
-    tests/bench/run headline --fresh          # all parts, in about 22 minutes on 2 idle cores
+    tests/bench/run headline --fresh          # all parts, in about 45 minutes on 2 idle cores
+    tests/bench/run headline --fresh --short  # the same with shorter runs, in about half that time
+    tests/bench/run goals                     # only the parts of the table of goals; it takes the same options
     tests/bench/run headline                  # the parts that are not saved yet
     tests/bench/run headline mix failover     # these parts again
     tests/bench/run headline --report         # only writes the tables and plots
-    tests/bench/run headline --trial FOLDER   # very short runs that only check the set-up
+    tests/bench/run headline --trial FOLDER   # very short runs that only check the set-up; with --short, of that length
 
 The results are saved in tests/bench/headline.json after each part. If a run fails, the others go on, the page names it,
 and the exit status is 1.
@@ -24,12 +26,11 @@ import sys
 import time
 from pathlib import Path
 
+from headline_goals import format_goals
 from headline_pages import check_markers, create_empty_pages, write_pages
-from headline_parts import FULL, PARTS, TRIAL, Bench
+from headline_parts import FULL, GOAL_PARTS, PARTS, SHORT, TRIAL, Bench
+from headline_results import DRAGONBOAT, EARLIER, Results
 from peers_servers import REPOSITORY
-
-sys.path.insert(0, str(REPOSITORY / "tests" / "conformance"))
-from go_suites import go
 
 RESULTS = "tests/bench/headline.json"
 SERVER_FOLDERS = ("raft", "rendezvous", "server", "storage")
@@ -39,12 +40,28 @@ def git(*arguments: str) -> str:
     return subprocess.check_output(["git", "-C", REPOSITORY, *arguments], text=True).rstrip()
 
 
-def build_etcd() -> Path:
-    """Builds the version that the conformance tests pin, because Debian and conda-forge have older ones."""
-    binary = REPOSITORY / "build" / "bench" / "etcd"
-    print("building etcd; the first time takes minutes", flush=True)
-    go("etcd", "build", "-ldflags=-s", "-o", str(binary), "go.etcd.io/etcd/server/v3")
+def build_peer(name: str, package: str) -> Path:
+    """Builds what the Go module of that name pins. Debian and conda-forge have only older versions of etcd."""
+    binary = REPOSITORY / "build" / "bench" / name
+    print(f"building {name}; the first time takes minutes", flush=True)
+    command = ["go", "build", "-buildvcs=false", "-ldflags=-s", "-o", binary, package]
+    environment = os.environ | {"CGO_ENABLED": "0", "GOWORK": "off"}
+    subprocess.run(command, cwd=REPOSITORY / "tests" / "bench" / name, env=environment, check=True)
     return binary
+
+
+def build_last_release() -> Path:
+    return Path(subprocess.check_output([REPOSITORY / "tests/released/build-last-release"], text=True).strip())
+
+
+def describe_versions(bench: Bench) -> dict[str, str]:
+    last_release = (REPOSITORY / "tests/released/last_release.txt").read_text().strip()
+    if os.environ.get("RALLYPOINT_RELEASED_BINARY"):
+        last_release = "an unknown commit"
+    return {name: server.version() for name, server in bench.servers.items()} | {
+        DRAGONBOAT: subprocess.check_output([bench.binaries[DRAGONBOAT], "--version"], text=True).strip(),
+        EARLIER: f"Rallypoint at {last_release}",
+    }
 
 
 def count_server_lines() -> int:
@@ -63,7 +80,7 @@ def describe_setup(bench: Bench) -> dict:
         "cores": len(os.sched_getaffinity(0)),
         "memory_gib": round(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30),
         "linux": platform.release().partition("-")[0],
-        "versions": {name: server.version() for name, server in bench.servers.items()},
+        "versions": describe_versions(bench),
         "plan": vars(bench.plan),
     }
 
@@ -92,14 +109,17 @@ def raise_file_limit(needed: int) -> None:
 
 
 def measure(options: argparse.Namespace, path: Path) -> None:
-    bench = Bench(TRIAL if options.trial else FULL, build_etcd())
+    plan = SHORT if options.short else TRIAL if options.trial else FULL
+    etcd, dragonboat = build_peer("etcd", "go.etcd.io/etcd/server/v3"), build_peer(DRAGONBOAT, ".")
+    bench = Bench(plan, etcd, build_last_release(), dragonboat)
     if not options.trial:
         check_binary_is_of_commit(bench.servers["rallypoint"].binary)
     raise_file_limit(bench.plan.agents + 200)
     setup = describe_setup(bench)
     results = json.loads(path.read_text()) if path.exists() and not options.fresh else {"setup": setup, "parts": {}}
     check_same_setup(results["setup"], setup)
-    for name in options.parts or [name for name in PARTS if name not in results["parts"]]:
+    wanted = GOAL_PARTS if options.goals else PARTS
+    for name in options.parts or [name for name in wanted if name not in results["parts"]]:
         print(f"\n== {name}", flush=True)
         os.sync()  # Files of the build or of the last part would compete for the disk.
         began, date = time.monotonic(), time.strftime("%F", time.gmtime())
@@ -116,6 +136,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART", help=", ".join(PARTS))
     parser.add_argument("--fresh", action="store_true", help="discard the saved results")
+    parser.add_argument("--short", action="store_true", help="make shorter runs; all parts need the same choice")
+    parser.add_argument("--goals", action="store_true", help=f"measure only {', '.join(GOAL_PARTS)}")
     parser.add_argument("--report", action="store_true", help="measure nothing")
     parser.add_argument("--trial", type=Path, metavar="FOLDER", help="gets the results, tables and plots")
     options = parser.parse_intermixed_args()
@@ -136,8 +158,13 @@ def main() -> int:
     if not path.exists():
         raise SystemExit(f"{path} is missing; run without --report first")
     results = json.loads(path.read_text())
+    if EARLIER in results["setup"]["versions"]:
+        print(f"\n{format_goals(Results(results))}")
     if missing := [name for name in PARTS if name not in results["parts"]]:
-        print(f"The pages are written when these parts are measured too: {' '.join(missing)}")
+        if GOAL_PARTS.keys().isdisjoint(missing):
+            write_pages(results, root, only_goals=True)
+            print(f"The goals are in {root}/tests/bench/README.md.")
+        print(f"The headline figures are written when these parts are measured too: {' '.join(missing)}")
     else:
         write_pages(results, root)
         print(f"The figures are in {root}/README.md and {root}/tests/bench/README.md.")

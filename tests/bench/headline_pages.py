@@ -4,8 +4,9 @@ import itertools
 import re
 from pathlib import Path
 
+from headline_goals import GOAL_PAGES, LONE_PUT, PACED_PUT, PUTS_OF_64, PUTS_OF_256
 from headline_plot import plot_latency
-from headline_results import ANSWERED, CALLS, FAILED, PAIR, Results, percentile_ms, show
+from headline_results import ANSWERED, CALLS, DRAGONBOAT, EARLIER, FAILED, PAIR, Results, percentile_ms, show
 from peers_report import OURS, UNITS, plot, table
 
 P99_MS_MAX = 100  # The summary names the load up to which each server stays below this.
@@ -13,7 +14,10 @@ MIX_FIGURES = (
     "writes/s",
     "p99, ms",
     "µs of CPU per write",
+    "p99 of gets, ms",
     "bytes written per byte",
+    "mean disk, MB",
+    "mean disk without the log, MB",
     "peak disk over peak data in use",
     "peak heap, MB",
     "elections",
@@ -35,7 +39,7 @@ def format_summary(results: Results) -> str:
     def seconds(server: str, row: str, figure: str = "seconds") -> str:
         return show(float(f"{results.median(server, row, figure):.2g}")) + " s"
 
-    times = results.times_etcd
+    times = results.times
     return (
         f"- Under a model of Kubernetes' load, with watches and compactions, Rallypoint takes {times('mix', 'writes/s')} "
         f"times as many writes as {results.versions['etcd']}: {median(OURS, 'mix', 'writes/s')} a second with a p99 of "
@@ -46,6 +50,11 @@ def format_summary(results: Results) -> str:
         f"- It serves {times('put-64', 'rate')} times as many small puts as etcd, and {times('get-64', 'rate')} times "
         f"as many gets. When the client batches them, the ratios are {times('put-packed', 'rate')} "
         f"and {times('get-packed', 'rate')}.\n"
+        f"- With simulated round trips of 0.5 ms and syncs of 2 ms, it serves {times('distant', PUTS_OF_64)} times as "
+        f"many small puts as etcd. etcd's median put takes {times('distant', PACED_PUT, 'etcd', OURS)} times as long "
+        f"at 2,000 puts a second, and {times('distant', LONE_PUT, 'etcd', OURS)} times as long for a single caller.\n"
+        f"- With 256 callers, it serves {times('small', PUTS_OF_256, under=DRAGONBOAT)} times as many small puts as a "
+        f"bare store on the Raft library dragonboat, which has no history and no watches.\n"
         f"- {results.plan['agents']:,} simulated nodes complete their first round of the rendezvous in "
         f"{seconds(OURS, 'rounds', 'first')}, and a restart in {seconds(OURS, 'rounds', 'restart')}.\n"
         f"- Writes go on {seconds(OURS, 'SIGKILL')} after the leader is killed, and {seconds(OURS, 'SIGSTOP')} after it "
@@ -85,19 +94,21 @@ def format_latency(results: Results) -> str:
 
 
 def format_mix(results: Results) -> str:
-    lines = [[figure, *(results.cell(server, "mix", figure) for server in PAIR)] for figure in MIX_FIGURES]
-    title = f"{results.plan['rounds']} runs of at least {results.plan['mix_seconds']} s"
-    return table([title, *(results.versions[server] for server in PAIR)], lines)
+    servers = (*PAIR, EARLIER)
+    lines = [[figure, *(results.cell(server, "mix", figure) for server in servers)] for figure in MIX_FIGURES]
+    title = f"{results.plan['trials']} runs of at least {results.plan['mix_seconds']} s"
+    return table([title, *(results.versions[server] for server in servers)], lines)
 
 
 def format_calls(results: Results) -> str:
+    servers = (*PAIR, "zookeeper", "redis")
     lines = [
-        [label, UNITS[figure], *(results.cell(server, row, figure) for server in results.versions)]
+        [label, UNITS[figure], *(results.cell(server, row, figure) for server in servers)]
         for row, (title, main_figure) in CALLS.items()
         for label, figure in ((title, main_figure), ("", "cpu"))
     ]
     title = f"{results.plan['rounds']} rounds of {results.plan['call_seconds']} s"
-    return table([title, "figure", *results.versions.values()], lines)
+    return table([title, "figure", *(results.versions[server] for server in servers)], lines)
 
 
 def format_failover(results: Results) -> str:
@@ -136,7 +147,9 @@ PAGES = {
         "failover": format_failover,
         "rendezvous": format_rendezvous,
         "lines": format_lines,
+        **GOAL_PAGES["tests/bench/README.md"],
     },
+    "tests/bench/OVERLOAD.md": GOAL_PAGES["tests/bench/OVERLOAD.md"],
 }
 PLOTS = {"tests/bench/latency.svg": plot_latency, "tests/bench/etcd.svg": plot_calls}
 
@@ -160,11 +173,11 @@ def create_empty_pages(root: Path) -> None:
             path.write_text("".join(mark(name, "\n") + "\n" for name in sections))
 
 
-def write_pages(saved: dict, root: Path) -> None:
+def write_pages(saved: dict, root: Path, only_goals: bool = False) -> None:
     check_markers(root)
     results = Results(saved)
-    texts = {path: draw(results) for path, draw in PLOTS.items()}
-    for page, sections in PAGES.items():
+    texts = {} if only_goals else {path: draw(results) for path, draw in PLOTS.items()}
+    for page, sections in (GOAL_PAGES if only_goals else PAGES).items():
         texts[page] = (root / page).read_text()
         for name, format_section in sections.items():
             before, after = re.split(mark(name, ".*?"), texts[page], flags=re.DOTALL)

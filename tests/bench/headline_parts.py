@@ -13,8 +13,9 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from headline_results import CALLS, PAIR, is_overloaded
+from headline_results import CALLS, DRAGONBOAT, EARLIER, PAIR, RECOVERY, is_overloaded
 from peers_faults import time_failover
+from peers_report import OURS
 from peers_servers import REPOSITORY, make_server
 
 FOLDER = Path(__file__).resolve().parent
@@ -22,6 +23,8 @@ FOLDER = Path(__file__).resolve().parent
 SCALE_SECONDS_MAX, CALLS_SECONDS_MAX, RENDEZVOUS_SECONDS_MAX = 240, 720, 90
 # The second of these rates shows whether an overloaded server keeps answering.
 OVERLOADED_RATES = 2
+RECOVERY_SECONDS_MAX = 20  # The load program waits no longer.
+SMALL_CALLS = ("-n=10000", "-value=256")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -31,20 +34,34 @@ class Plan:
     latency_seconds: float = 15
     mix_seconds: float = 45
     call_seconds: float = 10
-    rounds: int = 2  # Those of the mix and of the small calls.
-    trials: int = 3  # Those of each fault and of the rendezvous.
+    rounds: int = 2  # Those of the part "calls".
+    trials: int = 3  # Those of all other parts but "latency".
     agents: int = 10_000
+    watchers: int = 1_000_000
+    overload_seconds: float = 20
+    small_seconds: float = 5  # Those of each load in the parts "small" and "distant".
+    stresses_etcd: bool = True  # It takes part in "watchers" and "overload", although their goals are no ratios.
 
 
 FULL = Plan([500, *(rate << doublings for doublings in range(8) for rate in (1000, 1500))])
-TRIAL = Plan([500, 4000], nodes=20, latency_seconds=1, mix_seconds=1, call_seconds=0.2, rounds=1, trials=1)
+SHORT = dataclasses.replace(
+    FULL, latency_seconds=6, mix_seconds=15, call_seconds=2, small_seconds=2, stresses_etcd=False
+)
+TRIAL = dataclasses.replace(
+    Plan([500, 4000], nodes=20, latency_seconds=1, mix_seconds=1, call_seconds=0.2, rounds=1, trials=1),
+    watchers=10_000,
+    overload_seconds=1,
+    small_seconds=0.3,
+    stresses_etcd=False,
+)
 
 
 class Bench:
-    def __init__(self, plan: Plan, etcd: Path) -> None:
+    def __init__(self, plan: Plan, etcd: Path, earlier: Path, dragonboat: Path) -> None:
         self.plan = plan
         self.peers = [f"etcd={etcd}", "zookeeper", "redis"]
         self.servers = {text.partition("=")[0]: make_server(text, "") for text in ["rallypoint", *self.peers]}
+        self.binaries = {OURS: self.servers[OURS].binary, "etcd": etcd, EARLIER: earlier, DRAGONBOAT: dragonboat}
 
 
 def execute(command: list, seconds_max: float) -> tuple[str, dict]:
@@ -70,7 +87,7 @@ def execute(command: list, seconds_max: float) -> tuple[str, dict]:
 
 def run_scale(bench: Bench, server: str, work: str, *flags: str) -> dict:
     print("--", server, work, *flags, flush=True)
-    command = [REPOSITORY / "build/scale", work, bench.servers[server].binary, f"-n={bench.plan.nodes}", "-wait=1m"]
+    command = [REPOSITORY / "build/scale", work, bench.binaries[server], f"-n={bench.plan.nodes}", "-wait=1m"]
     output, error = execute([*command, *flags], SCALE_SECONDS_MAX)
     figures = {name: float(value) for name, value in re.findall(r"^= (.*): (\d\S*)$", output, re.MULTILINE)}
     return {"server": server, **figures, **error}
@@ -86,10 +103,38 @@ def measure_latency(bench: Bench) -> Iterator[dict]:
                 yield {"row": rate, **run}
 
 
+def run_in_turn(bench: Bench, row: str, peers: list[str], work: str, *flags: str) -> Iterator[dict]:
+    """The order is reversed each time, so that a drift of the machine's speed favours no server."""
+    for number in range(bench.plan.trials):
+        for server in [EARLIER, OURS, *peers][:: -1 if number % 2 else 1]:
+            yield {"row": row, **run_scale(bench, server, work, *flags)}
+
+
 def measure_mix(bench: Bench) -> Iterator[dict]:
-    for number in range(bench.plan.rounds):
-        for server in PAIR[:: -1 if number % 2 else 1]:
-            yield {"row": "mix", **run_scale(bench, server, "mix", f"-time={bench.plan.mix_seconds}s")}
+    return run_in_turn(bench, "mix", ["etcd"], "mix", f"-time={bench.plan.mix_seconds}s")
+
+
+def measure_watchers(bench: Bench) -> Iterator[dict]:
+    peers = ["etcd"] if bench.plan.stresses_etcd else []
+    return run_in_turn(bench, "watchers", peers, "watchers", f"-n={bench.plan.watchers}", "-wait=3m")
+
+
+def measure_overload(bench: Bench) -> Iterator[dict]:
+    peers = ["etcd"] if bench.plan.stresses_etcd else []
+    flags = [f"-n={bench.plan.nodes // 5}", f"-time={bench.plan.overload_seconds}s"]
+    for run in run_in_turn(bench, "overload", peers, "overload", *flags):
+        yield run if "error" in run else {RECOVERY: RECOVERY_SECONDS_MAX} | run  # An infinite time is not parsed.
+
+
+def measure_small(bench: Bench) -> Iterator[dict]:
+    return run_in_turn(
+        bench, "small", [DRAGONBOAT, "etcd"], "small", *SMALL_CALLS, f"-time={bench.plan.small_seconds}s"
+    )
+
+
+def measure_distant(bench: Bench) -> Iterator[dict]:
+    flags = ["-rtt=500us", "-sync=2ms", "-calls=put:1,put@2000,put:64", f"-time={bench.plan.small_seconds}s"]
+    return run_in_turn(bench, "distant", ["etcd"], "small", *SMALL_CALLS, *flags)
 
 
 def measure_calls(bench: Bench) -> Iterator[dict]:
@@ -135,10 +180,16 @@ def measure_rendezvous(bench: Bench) -> Iterator[dict]:
         yield {"row": "rounds", "server": "rallypoint", **run}
 
 
-PARTS = {
+GOAL_PARTS = {
+    "watchers": measure_watchers,
+    "overload": measure_overload,
+    "mix": measure_mix,
+    "small": measure_small,
+    "distant": measure_distant,
+}
+PARTS = GOAL_PARTS | {
     "rendezvous": measure_rendezvous,
     "failover": measure_failover,
     "latency": measure_latency,
-    "mix": measure_mix,
     "calls": measure_calls,
 }

@@ -6,6 +6,8 @@ import statistics
 from peers_report import OURS, number
 
 PAIR = (OURS, "etcd")
+EARLIER, DRAGONBOAT = "earlier", "dragonboat"  # The first is the last release.
+RECOVERY = "seconds of recovery"
 ANSWERED, FAILED = "answered writes/s", "failed writes, %"
 # The rows of peers.py, each with its title and its figure.
 CALLS = {
@@ -58,6 +60,9 @@ class Results:
         spread = f" ({show(min(values))} to {show(max(values))})" if len(set(map(show, values))) > 1 else ""
         return show(self.median(server, row, figure)) + spread
 
-    def times_etcd(self, row: str, figure: str) -> str:
-        ratio = self.median(OURS, row, figure) / self.median("etcd", row, figure)
+    def ratio(self, over: str, under: str, row: str, figure: str) -> float:
+        return self.median(over, row, figure) / (self.median(under, row, figure) or math.nan)
+
+    def times(self, row: str, figure: str, over: str = OURS, under: str = "etcd") -> str:
+        ratio = self.ratio(over, under, row, figure)
         return show(ratio) if math.isnan(ratio) else f"{ratio:.1f}"

@@ -10,9 +10,10 @@ from cluster import REPOSITORY
 
 sys.path.insert(0, str(REPOSITORY / "tests/bench"))
 from headline import check_same_setup
+from headline_goals import CREATION, PACED_PUT, PUTS_OF_64
 from headline_pages import create_empty_pages, write_pages
-from headline_parts import FULL, execute, measure_latency
-from headline_results import ANSWERED, FAILED
+from headline_parts import FULL, execute, measure_latency, measure_overload
+from headline_results import ANSWERED, FAILED, RECOVERY
 
 SETUP = {
     "commit": "0123456789",
@@ -21,7 +22,8 @@ SETUP = {
     "cores": 2,
     "memory_gib": 8,
     "linux": "6.1",
-    "versions": {"rallypoint": "Ours 1", "etcd": "etcd 2", "zookeeper": "ZooKeeper 3", "redis": "Redis 4"},
+    "versions": {"rallypoint": "Ours 1", "etcd": "etcd 2", "zookeeper": "ZooKeeper 3", "redis": "Redis 4"}
+    | {"dragonboat": "dragonboat 5", "earlier": "Ours 0"},
     "plan": vars(FULL),
 }
 
@@ -42,6 +44,18 @@ RUNS = {
     "mix": [
         {"server": server, "row": "mix", "writes/s": rate, "p99, ms": p99}
         for server, rate, p99 in (("rallypoint", 6000, 80), ("rallypoint", 7000, 100), ("etcd", 2000, 400))
+    ],
+    "watchers": [
+        {"server": "rallypoint", "row": "watchers", CREATION: wait, "elections": elections}
+        for wait, elections in ((50, 0), (60, 0), (900, 1))
+    ],
+    "overload": [
+        {"server": "rallypoint", "row": "overload", RECOVERY: 0.1},
+        {"server": "rallypoint", "row": "overload", "error": "exit status 1"},
+    ],
+    "distant": [
+        {"server": server, "row": "distant", PACED_PUT: median, PUTS_OF_64: rate}
+        for server, median, rate in (("rallypoint", 4, 1000), ("earlier", 5, 900), ("etcd", 8, 500))
     ],
     "calls": [
         {"server": "rallypoint", "row": "put-64", "rate": 900, "cpu": 5},
@@ -87,6 +101,33 @@ def test_failures_are_shown_and_never_count_as_times(root: Path) -> None:
     assert "calls, put-64, etcd: put failed" in page
     plot = ElementTree.parse(root / "tests/bench/latency.svg")
     assert len(plot.findall("{*}circle[@fill='#fff']")) == 3  # The legend and both panels have one.
+
+
+def test_a_goal_is_judged_in_its_direction(root: Path) -> None:
+    page = (root / "tests/bench/README.md").read_text()
+    assert "longest wait of a put, ms | 60 | (no result) | at most 100 | met |" in page
+    assert "2,000 puts/s, over ours | 2 | 1.6 | at least 1.6 | met |" in page
+    assert "64 callers, over etcd's | 2 | 1.8 | at least 2.5 | missed |" in page
+    assert "syncs of 2 ms, it serves 2.0 times as many small puts" in (root / "README.md").read_text()
+
+
+def test_no_median_hides_an_election_or_a_failed_run(root: Path) -> None:
+    page = (root / "tests/bench/README.md").read_text()
+    assert "in all runs | 1 | (no result) | at most 0 | missed |" in page
+    assert "recovery, s | 0.1 | (no result) | at most 1 | unknown |" in page
+
+
+def test_the_goals_alone_leave_the_headline_figures(root: Path) -> None:
+    figures = (root / "README.md").read_text()
+    write_pages({"setup": SETUP, "parts": {}}, root, only_goals=True)
+    assert (root / "README.md").read_text() == figures
+    assert "| met |" not in (root / "tests/bench/README.md").read_text()
+
+
+def test_a_run_without_a_recovery_counts_with_the_whole_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("headline_parts.execute", lambda *_: (f"= {RECOVERY}: +Inf\n", {}))
+    bench = SimpleNamespace(plan=FULL, binaries=dict.fromkeys(SETUP["versions"]))
+    assert {run[RECOVERY] for run in measure_overload(bench)} == {20}
 
 
 @pytest.mark.parametrize("field", ["commit", "cpu", "versions"])
