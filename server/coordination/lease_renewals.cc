@@ -6,9 +6,6 @@
 #include "server/state/command.pb.h"
 
 namespace rallypoint::server {
-namespace {
-constexpr Duration kTidy = Duration::seconds(1);
-}
 
 bool LeaseRenewals::needs_entry(int64_t lease, const StateMachine& machine, Instant now) const {
   const auto info = machine.v3().lessor().find(lease);
@@ -42,10 +39,10 @@ std::vector<LeaseRenewals::Renewal> LeaseRenewals::take(const Batch& batch) {
 }
 
 void LeaseRenewals::tick(Instant now) {
-  if (now - tidied_at_ > kTidy && !renewed_.empty()) {
-    tidied_at_ = now;
-    std::erase_if(renewed_,
-                  [&](const auto& renewed) { return now - renewed.second > lease::Lessor::kSpareMax; });
+  for (; !renewed_in_order_.empty(); renewed_in_order_.pop_front()) {
+    const auto [lease, asked] = renewed_in_order_.front();
+    if (now - asked <= lease::Lessor::kSpareMax) break;
+    if (const auto it = renewed_.find(lease); it != renewed_.end() && it->second == asked) renewed_.erase(it);
   }
   const Batch batch{proposed_below_, renewals_.next_number(), now};
   if (is_idle() || (batch.end - batch.first < kFull && now < proposed_at_ + kTogether)) return;
@@ -71,7 +68,10 @@ void LeaseRenewals::applied(uint64_t number, const StateMachine& machine, const 
   if (batch.empty()) return;
   for (const Renewal& renewal : take(batch.mapped())) {
     // It may have ended since, in the same turn.
-    if (machine.v3().lessor().exists(renewal.lease)) renewed_[renewal.lease] = batch.mapped().asked;
+    if (machine.v3().lessor().exists(renewal.lease)) {
+      renewed_[renewal.lease] = batch.mapped().asked;
+      renewed_in_order_.emplace_back(renewal.lease, batch.mapped().asked);
+    }
     answer(renewal.call, renewal.lease, machine, at);
   }
 }

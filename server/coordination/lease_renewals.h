@@ -12,6 +12,7 @@
 #pragma once
 
 #include <cstdint>
+#include <deque>
 #include <map>
 #include <unordered_map>
 #include <vector>
@@ -71,7 +72,7 @@ class LeaseRenewals {
   Instant proposed_at_;
   std::unordered_map<int64_t, Instant>
       renewed_;  ///< when this member asked for it; what is too old to cover anything goes soon
-  Instant tidied_at_;
+  std::deque<std::pair<int64_t, Instant>> renewed_in_order_;  ///< for removing them a few at a time
 };
 
 }  // namespace rallypoint::server

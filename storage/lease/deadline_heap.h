@@ -45,10 +45,11 @@ class DeadlineHeap {
     }
     if (items_.size() * 4 < items_.capacity() && items_.capacity() > 1024) items_.shrink_to_fit();
   }
-  /// The first one waits until `at`, which is not before now.
-  void put_off(Instant at) {
-    items_.front().at = at;
-    sink(0);
+  /// Adds `what`, or changes its time.
+  void set(T& what, Instant at) {
+    if (Traits::place(what) == kNowhere) return push(at, what);
+    items_[Traits::place(what)].at = at;
+    sink(rise(Traits::place(what)));
   }
   /// Visits what is due at `now`, in order, until `visit` returns false.
   template <class Visit>

@@ -10,6 +10,7 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
+#include "raft/base/yield.h"
 #include "storage/lease/deadline_heap.h"
 #include "storage/lease/lease_row.h"
 
@@ -38,13 +39,11 @@ struct Lessor::State {
     uint64_t owner = 0;
     std::unique_ptr<Origin> origin;                 ///< null = not known
     std::unique_ptr<std::set<std::string, std::less<>>> keys;  ///< null = none
-    // A lease stays where it is in a heap when it is renewed: when its time there comes it is looked at, and put off. So renewing
-    // costs no more than finding it.
+    // A renewal moves a lease in the heaps at once. If that waited until it is due, a new leader would have to move all leases.
     /// When its client must take it for lost, in cluster time. Until version 2: when it ends, by the leader's clock; 0 = not looked
     /// at since it was granted.
     Instant expires;
     // Until version 2, and then of the leader alone.
-    Instant checkpoint_at;                          ///< when the remainder should be logged next
     uint32_t expiry_place = UINT32_MAX;
     uint32_t checkpoint_place = UINT32_MAX;
     bool revoke_handed_out = false;
@@ -102,9 +101,8 @@ struct Lessor::State {
     Lease& lease = named.second;
     lease.expires = after(now, seconds) + extra;
     lease.revoke_handed_out = false;
-    if (lease.expiry_place == UINT32_MAX) expiries.push(lease.expires, named);
-    lease.checkpoint_at = now + checkpoint_every(lease);
-    if (lease.checkpoint_place == UINT32_MAX) checkpoints.push(lease.checkpoint_at, named);
+    expiries.set(named, lease.expires);
+    checkpoints.set(named, now + checkpoint_every(lease));
   }
   void stop_clock() {
     promoted = false;
@@ -233,6 +231,7 @@ void Lessor::prolong(int64_t id, Instant now) {
   if (it == state_->leases.end()) return;
   ++state_->counts.renewed;
   if (!RALLY_SERVER_BUG(kRenewalForgotten)) state_->change(*it, [&](State::Lease& lease) { lease.expires = State::after(now, lease.granted_s); });
+  state_->expiries.set(*it, State::end_of(it->second));
 }
 
 int64_t Lessor::count_of(uint64_t owner) const {
@@ -242,15 +241,9 @@ int64_t Lessor::count_of(uint64_t owner) const {
 
 Duration Lessor::spare(int64_t ttl_s) { return std::min(kSpareMax, Duration::millis(50 * std::min(ttl_s, kFarSeconds))); }
 
-std::optional<Instant> Lessor::next_end() {
-  if (!state_->replicates_time()) return std::nullopt;
-  auto& expiries = state_->expiries;
-  while (!expiries.empty()) {
-    const Instant end = State::end_of(expiries.top().second);
-    if (end == expiries.next()) return end;
-    expiries.put_off(end);
-  }
-  return std::nullopt;
+std::optional<Instant> Lessor::next_end() const {
+  if (!state_->replicates_time() || state_->expiries.empty()) return std::nullopt;
+  return state_->expiries.next();
 }
 
 std::optional<std::vector<std::string>> Lessor::end_next(Instant now) {
@@ -269,7 +262,7 @@ std::vector<int64_t> Lessor::overdue(Instant now, size_t count) const {
   std::vector<int64_t> ids;
   if (!state_->replicates_time()) return ids;
   state_->expiries.visit_due(now, [&](const State::Named& named) {
-    if (State::end_of(named.second) <= now) ids.push_back(named.first);
+    ids.push_back(named.first);
     return ids.size() < count;
   });
   return ids;
@@ -390,6 +383,7 @@ void Lessor::promote(Instant now, Duration grace) {
   state.stop_clock();
   state.promoted = true;
   for (auto& named : state.leases) {
+    yield_point();
     const State::Lease& lease = named.second;
     state.start(named, now, RALLY_SERVER_BUG(kPromoteCutsShort) ? 1 : lease.remaining_s != 0 ? lease.remaining_s : lease.granted_s, grace);
   }
@@ -436,14 +430,16 @@ std::vector<Lessor::Due> Lessor::take_due(Instant now, size_t max, Duration retr
   State& state = *state_;
   std::vector<Due> due;
   while (!state.expiries.empty() && state.expiries.next() <= now && due.size() < max) {
-    auto& [id, lease] = state.expiries.top();
+    yield_point();
+    auto& named = state.expiries.top();
+    auto& [id, lease] = named;
     if (lease.expires.us == 0) {  // new: its time begins here
-      state.start(state.expiries.top(), now, lease.granted_s, {});
+      state.start(named, now, lease.granted_s, {});
     } else if (lease.expires <= now) {
       due.push_back({id, lease.grant});
       lease.revoke_handed_out = true;
     }
-    state.expiries.put_off(lease.revoke_handed_out ? now + retry_after : lease.expires);
+    state.expiries.set(named, lease.revoke_handed_out ? now + retry_after : lease.expires);
   }
   return due;
 }
@@ -452,21 +448,19 @@ std::vector<Lessor::Checkpoint> Lessor::take_checkpoints(Instant now, size_t max
   State& state = *state_;
   std::vector<Checkpoint> checkpoints;
   while (!state.checkpoints.empty() && state.checkpoints.next() <= now && checkpoints.size() < max) {
+    yield_point();
     auto& named = state.checkpoints.top();
     auto& [id, lease] = named;
     if (lease.revoke_handed_out || lease.expires <= now) {
       state.checkpoints.erase(named);  // it ends
       continue;
     }
-    if (lease.checkpoint_at <= now) {
-      // Rounded up: a new leader must never give less than what was left.
-      if (!lease.removal_under_way) {
-        checkpoints.push_back({id, lease.grant, std::min(lease.granted_s, ((lease.expires - now).us + kSecond - 1) / kSecond)});
-        lease.checkpoint_under_way = true;
-      }
-      lease.checkpoint_at = now + state.checkpoint_every(lease);
+    // Rounded up: a new leader must never give less than what was left.
+    if (!lease.removal_under_way) {
+      checkpoints.push_back({id, lease.grant, std::min(lease.granted_s, ((lease.expires - now).us + kSecond - 1) / kSecond)});
+      lease.checkpoint_under_way = true;
     }
-    state.checkpoints.put_off(lease.checkpoint_at);
+    state.checkpoints.set(named, now + state.checkpoint_every(lease));
   }
   return checkpoints;
 }

@@ -64,10 +64,10 @@ class Lessor final : public mvcc::LeaseBook {
   std::optional<std::vector<std::string>> end_next(Instant now);
   /// The same for one lease out of turn. It returns nothing unless that lease has ended by `now`.
   std::optional<std::vector<std::string>> end_if_overdue(int64_t id, Instant now);
-  /// About the first `count` leases that end_next() would take out. The order differs between members.
+  /// The first `count` leases that end_next() would take out.
   [[nodiscard]] std::vector<int64_t> overdue(Instant now, size_t count) const;
-  /// When end_next() has something to do. Not const: puts off leases that were renewed.
-  [[nodiscard]] std::optional<Instant> next_end();
+  /// When end_next() has something to do.
+  [[nodiscard]] std::optional<Instant> next_end() const;
 
   // Ids may be used again, by their clients' choice, and a leader's entry may reach the log when its lease is gone and another
   // has the id: so leaders name the grant, which has a number that is never used again.

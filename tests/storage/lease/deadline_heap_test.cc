@@ -40,9 +40,8 @@ TEST(DeadlineHeap, DoesWhatAScanWouldDo) {
           break;
         case 2: heap.erase(thing); break;
         case 3:
-          if (heap.empty()) break;
-          heap.top().due += due;
-          heap.put_off({heap.top().due});
+          thing.due = due;
+          heap.set(thing, {due});
           break;
       }
       std::pair first(INT64_MAX, 0);
