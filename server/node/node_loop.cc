@@ -82,6 +82,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   if (requests_.readiness().state() == Readiness::State::kReplaying) replay(std::exchange(events, {}));
   // 1. Events come before the tick, so that nothing times out whose heartbeat or answer has arrived.
   handle_events(std::move(events));
+  requests_.take_waiting_messages({machine(), now, replica_.position()}, ttl_clock());
   if (ticks_.next() <= now) tick(last_active);
   // 2. All commands from step 1 share one log write. Disks and followers work on it during the later steps.
   step_service(CallService::Step::kBeforeProposals);
@@ -96,7 +97,7 @@ void NodeLoop::turn(std::vector<NodeEvent> events) {
   update_freshness();
   // 5. The replies of all steps leave in one batch for each net loop.
   send_replies();
-  // 6. Long reads and watchers that catch up come last, so that they delay no reply of this turn.
+  // 6. Long reads and the long work for watchers come last, so that they delay no reply of this turn.
   run_slices();
   start_read_tasks();
 
@@ -277,7 +278,8 @@ void NodeLoop::take_sample() {
 }
 
 void NodeLoop::plan_next_turn() {
-  busy_ = requests_.has_ready_reads() || !next_events_.empty() || !deferred_output_.empty() ||
+  busy_ = requests_.has_ready_reads() || requests_.has_waiting_messages() || !next_events_.empty() ||
+          !deferred_output_.empty() ||
           (replica_.has_leader() && !proposer_.held_until() &&
            (requests_.wide_writes().is_due(replica_.now) || requests_.proposals().can_release()));
   const bool idle = replica_.has_leader() && !busy_ && !shutdown_deadline_ && maintenance_.is_idle() &&

@@ -3,6 +3,7 @@
 #include <tuple>
 #include <utility>
 
+#include "raft/base/yield.h"
 #include "storage/watch/hub_state.h"
 
 namespace rallypoint::watch {
@@ -38,6 +39,7 @@ void Cohorts::move(int64_t from, int64_t to) {
   // Only the watchers of the smaller cohort are visited.
   const auto merge = [this](int64_t smaller, int64_t larger) {
     while (Watcher* watcher = first_at(smaller)) {
+      yield_point();
       erase(*watcher);
       add(*watcher, larger);
     }

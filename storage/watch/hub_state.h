@@ -1,7 +1,7 @@
-// What the parts of the watch hub share (watch_hub.cc, catch_up.cc, cohorts.cc). Private to storage/watch.
+// What the parts of the watch hub share (watch_hub.cc, catch_up.cc, cohorts.cc, sweeps.cc). Private to storage/watch.
 //
 // A watcher is in exactly one place:
-//   synced   in its group: it has been told everything up to State::published
+//   synced   in its group: it has been told everything up to State::published, unless State::has_missed_snapshot()
 //   behind   in State::behind: its cohort's `next` is the first revision that it has not been told; history will tell it
 //   stalled  in its stream's list: behind, and the stream takes nothing at the moment
 //   future   in State::future: `next` is beyond what there is; it hears nothing until then, not even progress
@@ -12,7 +12,6 @@
 #include <memory>
 #include <optional>
 #include <set>
-#include <unordered_map>
 
 #include "raft/base/check.h"
 #include "storage/watch/hash_chains.h"
@@ -44,6 +43,7 @@ struct Watcher {
   };
   Where where = Where::kNowhere;
   bool progress_notify = false;
+  bool generation = false;      ///< State::generation when it became synced
   uint32_t event_revision = 0;  ///< The low bits of the revision of its newest event.
 
   [[nodiscard]] static size_t hash_of(int64_t id) { return static_cast<size_t>(static_cast<uint64_t>(id) * 0x9E3779B97F4A7C15u >> 32); }
@@ -117,7 +117,15 @@ struct Stream {
     std::shared_ptr<const mvcc::RowLoad> load;
   };
 
+  /// What is left of WatchHub::cancel_if().
+  struct Review {
+    WatchHub::CancelReason reason_for;
+    size_t bucket = 0;  ///< the next one of `watchers`
+  };
+
   StreamId id = 0;
+  Stream* next_of_hash = nullptr;
+  std::unique_ptr<Review> review;
   bool open = true;
   bool progress_requested = false;
   bool has_output = false;
@@ -133,9 +141,29 @@ struct Stream {
   std::vector<Part> output;
   std::vector<Hold> holds;       ///< by position
 
+  [[nodiscard]] size_t hash() const { return id; }
   [[nodiscard]] Watcher* find(int64_t watch_id) const {
     return watchers.find(Watcher::hash_of(watch_id), [&](const Watcher& watcher) { return watcher.id == watch_id; });
   }
+};
+
+/// A visit to all watchers of a stream, or of all streams (sweeps.cc).
+struct Sweep {
+  enum class Kind : uint8_t {
+    kNotes,      ///< Those that want progress notes, and have heard nothing since State::notes_since, get one.
+    kLastNotes,  ///< WatchHub::send_last_notes()
+    kReview,     ///< Stream::review
+    kResync,     ///< Those that have missed a snapshot fall behind.
+  };
+  Kind kind = Kind::kNotes;
+  std::optional<StreamId> stream;  ///< Without one, it begins a sweep for each stream.
+  size_t bucket = 0;               ///< the next one of the watchers or of the streams
+};
+
+/// A stream that only waits until its watchers are freed. It takes no events.
+struct ClosedStream {
+  std::unique_ptr<Stream> stream;
+  size_t bucket = 0;  ///< the earlier ones are empty
 };
 
 /// Where a slice starts. The three take turns.
@@ -163,7 +191,7 @@ struct WatchHub::State {
   Settings settings;
   OutputMeter* meter;
   WatcherSet set;
-  std::unordered_map<StreamId, std::unique_ptr<Stream>> streams;
+  HashChains<Stream, &Stream::next_of_hash> streams;  ///< owned
   Cohorts behind;
   int64_t sweep_at = 0;                      ///< see catch_up.cc
   int64_t rotation_at = 0;
@@ -189,6 +217,18 @@ struct WatchHub::State {
   }
   int64_t published = 0;                     ///< what everybody who is synced has been told; 0 = no watcher has been here yet
   Instant looked_for_progress;
+
+  std::deque<Sweep> sweeps;                  ///< they take turns
+  std::deque<ClosedStream> closed;
+  size_t steps_left = settings.sweep_steps;  ///< for both, until the next slice or take_output()
+  size_t note_sweeps = 0, resync_sweeps = 0; ///< how many of these kinds are not finished
+  Instant notes_since;                       ///< of the note sweeps that run
+  std::optional<Instant> next_notes_since;   ///< of those that begin afterwards
+  std::vector<StreamId> notified;            ///< for take_notified()
+  bool generation = false;                   ///< changes with each snapshot, when no watcher of the older one is left
+  int64_t resync_from = 0;                   ///< the first revision that the last snapshot has skipped
+  /// True of a synced watcher that has been told only what precedes `resync_from`.
+  [[nodiscard]] bool has_missed_snapshot(const Watcher& watcher) const { return watcher.generation != generation; }
 
   // What a stream is told, in order.
   void send(Stream& stream, int64_t watch_id, Bytes response) {
@@ -216,7 +256,7 @@ struct WatchHub::State {
   [[nodiscard]] bool has_workers() const { return settings.prefetch_bytes != 0; }
   /// Whether it can be given more events now.
   [[nodiscard]] bool takes(const Stream& stream) const {
-    return stream.open && !stream.is_paused && stream.output_bytes < settings.stream_bytes_max &&
+    return stream.open && !stream.is_paused && stream.review == nullptr && stream.output_bytes < settings.stream_bytes_max &&
            (output_bytes < settings.output_bytes_max || stream.output_bytes < OutputMeter::kLargeBytes);
   }
   /// The same for events of this size. Pauses the stream if the meter has no room for them.
@@ -224,8 +264,7 @@ struct WatchHub::State {
   /// Must be called whenever takes() may have become true.
   void resume(Stream& stream);
   [[nodiscard]] Stream* find(StreamId id) const {
-    const auto it = streams.find(id);
-    return it == streams.end() ? nullptr : it->second.get();
+    return streams.find(id, [id](const Stream& stream) { return stream.id == id; });
   }
 
   // Where a watcher is.
@@ -241,8 +280,16 @@ struct WatchHub::State {
   void create(Stream& stream, const etcdserverpb::WatchCreateRequest& request, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   void refuse(Stream& stream, const std::string& reason, int64_t compact_revision, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   void answer_progress(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
+
+  // sweeps.cc
+  class Sweeper;
   /// A progress note for every watcher that wants one and has heard nothing since `since`.
   void note_progress(Instant since, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  void run_sweeps(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  /// Frees watchers of closed streams for so many steps, and returns the steps that are left.
+  size_t free_closed(size_t steps);
+  /// Freeing a watcher takes as long as so many visits.
+  static constexpr size_t kStepsToFree = 8;
 
   // catch_up.cc
   class Slice;

@@ -62,6 +62,7 @@ void WatchHub::retry_paused() {
 void WatchHub::State::set_synced(Watcher& watcher) {
   leave_place(watcher);
   watcher.where = Watcher::Where::kSynced;
+  watcher.generation = generation;
   watcher.place = watcher.group->synced.size();
   watcher.group->synced.push_back(&watcher);
 }
@@ -94,6 +95,7 @@ void WatchHub::State::remove(Watcher& watcher) {
 
 void WatchHub::State::wake_future(int64_t first, int64_t last) {
   while (!future.empty() && future.begin()->first <= last) {
+    yield_point();
     Watcher& watcher = *future.begin()->second.first();
     if (watcher.next <= first) set_synced(watcher);
     else set_next(watcher, watcher.next);
@@ -102,17 +104,15 @@ void WatchHub::State::wake_future(int64_t first, int64_t last) {
 
 WatchHub::WatchHub(Settings settings, OutputMeter* meter) : state_(std::make_unique<State>(settings, meter)) {}
 WatchHub::~WatchHub() {
-  while (!state_->streams.empty()) close(state_->streams.begin()->first);
+  state_->streams.for_each([&](Stream& stream) { close(stream.id); });
+  state_->free_closed(SIZE_MAX);
 }
 
 void WatchHub::handle(StreamId id, const etcdserverpb::WatchRequest& request, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   State& state = *state_;
   if (state.published == 0) state.published = keyspace.revision();
-  auto& stream = state.streams[id];
-  if (!stream) {
-    stream = std::make_unique<Stream>();
-    stream->id = id;
-  }
+  Stream* stream = state.find(id);
+  if (stream == nullptr) state.streams.insert(*(stream = new Stream{.id = id}));
   if (request.has_create_request()) {
     state.create(*stream, request.create_request(), keyspace, header, now);
   } else if (request.has_cancel_request()) {
@@ -140,6 +140,7 @@ void WatchHub::State::refuse(Stream& stream, const std::string& reason, int64_t 
 }
 
 void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
+  free_closed(kStepsToFree);  // Otherwise a client could create watchers faster than the slices free them.
   Interest interest;
   interest.key = request.key().empty() ? std::string(1, '\0') : request.key();
   interest.range_end = request.range_end();
@@ -179,40 +180,15 @@ void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, 
 
 void WatchHub::refuse(StreamId id, const std::string& reason, const Keyspace& keyspace, const HeaderInfo& header) {
   handle(id, {}, keyspace, header, {});  // creates the stream
-  state_->refuse(*state_->streams.at(id), reason, 0, keyspace, header);
-}
-
-void WatchHub::cancel_if(StreamId id, const CancelReason& reason_for, const Keyspace& keyspace, const HeaderInfo& header) {
-  Stream* stream = state_->find(id);
-  if (stream == nullptr) return;
-  stream->watchers.for_each([&](Watcher& watcher) {
-    yield_point();
-    const std::string reason = reason_for(watcher.group->key(), watcher.group->range_end());
-    if (reason.empty()) return;
-    std::string response = response_head(header, keyspace.revision());
-    mvcc::wire::append_bool(response, kCanceled, true);
-    mvcc::wire::append_bytes(response, kCancelReason, reason);
-    state_->send(*stream, watcher.id, Bytes(std::move(response)));
-    state_->remove(watcher);
-  });
-}
-
-void WatchHub::close(StreamId id) {
-  State& state = *state_;
-  auto it = state.streams.find(id);
-  if (it == state.streams.end()) return;
-  Stream& stream = *it->second;
-  stream.watchers.for_each([&](Watcher& watcher) { state.remove(watcher); });
-  state.streams.erase(it);
+  state_->refuse(*state_->find(id), reason, 0, keyspace, header);
 }
 
 void WatchHub::set_flow(StreamId id, bool open) {
-  auto it = state_->streams.find(id);
-  if (it == state_->streams.end() || it->second->open == open) return;
-  Stream& stream = *it->second;
-  stream.open = open;
+  Stream* stream = state_->find(id);
+  if (stream == nullptr || stream->open == open) return;
+  stream->open = open;
   // Closed: its watchers go to the side when there is something for them.
-  state_->resume(stream);
+  state_->resume(*stream);
 }
 
 void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
@@ -259,9 +235,11 @@ void WatchHub::publish(const std::vector<Event>& events, const Keyspace& keyspac
     group->slot = UINT32_MAX;
     std::vector<Response> responses;
     for (size_t i = 0; i < group->synced.size();) {
+      yield_point();
       Watcher& watcher = *group->synced[i];
-      if (!is_readable || !state.admit(*watcher.stream, bytes)) {
-        state.set_next(watcher, first);  // another one takes its place
+      const bool has_gap = state.has_missed_snapshot(watcher);
+      if (has_gap || !is_readable || !state.admit(*watcher.stream, bytes)) {
+        state.set_next(watcher, has_gap ? state.resync_from : first);  // another one takes its place
         continue;
       }
       if (responses.empty())
@@ -282,53 +260,15 @@ void WatchHub::compacting(int64_t, const Keyspace& keyspace, const HeaderInfo& h
   state_->note_progress(now, keyspace, header, now);
 }
 
-void WatchHub::state_replaced(const Keyspace& keyspace, const HeaderInfo&, Instant) {
-  State& state = *state_;
-  const int64_t told = state.published;
-  state.window.clear();
-  if (RALLY_SERVER_BUG(kResyncForgotten)) return void(state.published = keyspace.revision());
-  if (told == 0 || told == keyspace.revision()) return;  // nobody has been here; or nothing was missed
-  state.published = keyspace.revision();
-  for (auto& [id, stream] : state.streams) {
-    stream->watchers.for_each([&](Watcher& watcher) {
-      if (watcher.where == Watcher::Where::kSynced) state.set_next(watcher, told + 1);
-    });
-  }
-  state.wake_future(INT64_MIN, state.published);
-}
-
 void WatchHub::answer_progress(const Keyspace& keyspace, const HeaderInfo& header) { state_->answer_progress(keyspace, header); }
 
 void WatchHub::State::answer_progress(const Keyspace& keyspace, const HeaderInfo& header) {
-  if (progress_requests.empty() || published != keyspace.revision()) return;
+  if (progress_requests.empty() || published != keyspace.revision() || resync_sweeps > 0) return;
   for (const StreamId id : std::exchange(progress_requests, {})) {
     Stream* stream = find(id);
     if (stream == nullptr || !takes(*stream) || (stream->not_synced > 0 && !RALLY_SERVER_BUG(kProgressOvertakes))) continue;
     if (std::exchange(stream->progress_requested, false)) send(*stream, -1, Bytes(response_head(header, published)));
   }
-}
-
-void WatchHub::State::note_progress(Instant since, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
-  if (published != keyspace.revision()) return;
-  const Bytes note(response_head(header, published));
-  for (auto& [id, stream] : streams) {
-    if (stream->progress_notify == 0 || !takes(*stream)) continue;
-    stream->watchers.for_each([&](Watcher& watcher) {
-      if (watcher.where == Watcher::Where::kSynced && watcher.progress_notify && watcher.last_sent <= since) send(watcher, note, now);
-    });
-  }
-}
-
-void WatchHub::note_progress(StreamId id, const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
-  State& state = *state_;
-  Stream* stream = state.find(id);
-  if (stream == nullptr || state.published != keyspace.revision()) return;
-  const Bytes note(response_head(header, state.published));
-  stream->watchers.for_each([&](Watcher& watcher) {
-    // Older Go clients resume at the revision of a note, so they would get an event of that revision twice.
-    const bool knows_revision = watcher.event_revision == static_cast<uint32_t>(state.published);
-    if (watcher.where == Watcher::Where::kSynced && !knows_revision) state.send(watcher, note, now);
-  });
 }
 
 void WatchHub::tick(Instant now, const Keyspace& keyspace, const HeaderInfo& header) {
@@ -371,6 +311,7 @@ std::vector<StreamOutput> WatchHub::take_output() {
   std::vector<StreamOutput> output;
   output.reserve(state.with_output.size());
   state.output_bytes = 0;
+  state.steps_left = state.settings.sweep_steps;
   std::erase_if(state.with_output, [&](StreamId id) {
     Stream* stream = state.find(id);
     if (stream == nullptr || !stream->has_output) return true;

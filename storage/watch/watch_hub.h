@@ -9,6 +9,8 @@
 // Disk: with workers, the hub never reads the engine. A watcher whose previous pair is not cached stays up to date, and its stream's
 // queue stops at that response until a worker has completed it. So the stream gets the same responses as otherwise, only later.
 //
+// Work for all watchers of a stream, such as closing it, is done at once only if it is short. The rest runs in the slices of catch_up().
+//
 // A progress request is answered when all of its stream's watchers are up to date (etcd drops it if they are not). A watcher
 // that waits for a future revision is not: it hears nothing, neither events nor progress, below its start_revision.
 #pragma once
@@ -66,6 +68,7 @@ class WatchHub {
     size_t watchers_per_stream_max = 100'000;     ///< more: canceled with a reason
     size_t long_range_bytes_max = 64 << 20;       ///< of all keys above 1 KiB that are watched; beyond, such watchers are canceled
     size_t prefetch_bytes = 0;                    ///< history that workers load ahead; 0 = there are none, and the hub waits for the disk
+    size_t sweep_steps = 512;                     ///< so many watchers are visited in a slice, or between two take_output()
   };
   /// `meter` must outlive the hub; null = there is always room.
   explicit WatchHub(Settings settings, OutputMeter* meter = nullptr);
@@ -78,7 +81,9 @@ class WatchHub {
   void refuse(StreamId stream, const std::string& reason, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   /// Returns why a watcher of this range must end; empty = it continues.
   using CancelReason = std::function<std::string(std::string_view key, std::string_view range_end)>;
-  void cancel_if(StreamId stream, const CancelReason& reason_for, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
+  /// The stream gets no events until `reason_for` has seen all its watchers. That may be later, and include newer watchers.
+  void cancel_if(StreamId stream, CancelReason reason_for, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  /// The stream has no more output, and its id is free. watchers() counts its watchers until they are freed.
   void close(StreamId stream);
   /// false: the stream's queue is full, produce nothing more for it; true: it has drained.
   void set_flow(StreamId stream, bool open);
@@ -91,7 +96,7 @@ class WatchHub {
   void compacting(int64_t revision, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   /// A snapshot replaced the keyspace: everybody goes on from the revision that they were told last (etcd#15271).
   void state_replaced(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
-  /// One slice of history for those who are behind. Returns has_work(). An engine error stops the node.
+  /// One slice of history for those who are behind, and of the other work that is left. Returns has_work(). An engine error stops the node.
   Result<bool> catch_up(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   /// The work for workers. The caller must run and finish each, in any order. publish() and catch_up() add to it.
   std::vector<std::shared_ptr<mvcc::EngineRead>> take_reads();
@@ -103,7 +108,9 @@ class WatchHub {
   /// Answers the progress requests that have become answerable.
   void answer_progress(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   /// Sends a note to each watcher of the stream that is up to date, also if it has not asked for notes.
-  void note_progress(StreamId stream, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  void send_last_notes(StreamId stream, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  /// The streams for which send_last_notes() has finished since the last call.
+  std::vector<StreamId> take_notified();
   /// Periodic progress notes.
   void tick(Instant now, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
 

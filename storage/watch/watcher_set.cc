@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <functional>
+#include <utility>
 
 #include "raft/base/check.h"
 
@@ -116,34 +117,32 @@ void WatcherSet::leave(Group& group) {
   delete range;
 }
 
+// These two visit a sibling only where `furthest` may change, because in a large tree each visit misses the cache.
 void WatcherSet::insert(RangeGroup*& root, RangeGroup& group) {
   if (root == nullptr) {
     root = &group;
-  } else if (group.before(*root)) {
-    insert(root->left, group);
-    if (RangeGroup* left = root->left; left->priority > root->priority) {  // turn right
-      root->left = left->right;
-      root->look();
-      left->right = root;
-      root = left;
-    }
-  } else {
-    insert(root->right, group);
-    if (RangeGroup* right = root->right; right->priority > root->priority) {  // turn left
-      root->right = right->left;
-      root->look();
-      right->left = root;
-      root = right;
-    }
+    return root->look();
   }
-  root->look();
+  const bool goes_left = group.before(*root);
+  RangeGroup*& child = goes_left ? root->left : root->right;
+  insert(child, group);
+  if (child->priority > root->priority) {  // the child takes the root's place
+    RangeGroup* const raised = child;
+    RangeGroup*& inner = goes_left ? raised->right : raised->left;
+    child = std::exchange(inner, root);
+    root->look();
+    root = raised;
+    root->look();
+  } else if (child->furthest == &group && root->furthest->ends_within(group)) {
+    root->furthest = &group;
+  }
 }
 
 void WatcherSet::erase(RangeGroup*& root, RangeGroup& group) {
   RALLY_CHECK(root != nullptr);
   if (root != &group) {
     erase(group.before(*root) ? root->left : root->right, group);
-    root->look();
+    if (root->furthest == &group) root->look();
     return;
   }
   // Sink it until it has at most one child.

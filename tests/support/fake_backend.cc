@@ -47,6 +47,13 @@ ClusterView FakeBackend::cluster_view() const {
   return now;
 }
 
+ServiceState FakeBackend::service_state() const {
+  std::lock_guard lock(mutex_);
+  ServiceState state = service;
+  state.has_leader = state.has_leader && view.has_leader();
+  return state;
+}
+
 void FakeBackend::lose_leader() {
   std::lock_guard lock(mutex_);
   view.leader_id = 0;

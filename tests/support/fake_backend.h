@@ -25,7 +25,7 @@ class FakeBackend final : public Backend {
   ClusterView cluster_view() const override;
   uint64_t cluster_id() const override { return view.cluster_id; }
   bool is_catching_up() const override { return joining; }
-  ServiceState service_state() const override { return service; }
+  ServiceState service_state() const override;
   void stand_still();
   /// Unlike a write to `view`, it is safe while the server runs.
   void lose_leader();

@@ -51,6 +51,8 @@ class Connection : public std::enable_shared_from_this<Connection> {
   /// What a stop would cut off now. Watches and other calls that wait for other clients do not count.
   enum class Activity : uint8_t { kNone, kNextRequestMayCome, kOpenRequest };
   [[nodiscard]] virtual Activity activity() const { return Activity::kNone; }
+  /// The work of closing it, or of sending its client away, grows with these.
+  [[nodiscard]] virtual size_t open_calls() const { return 1; }
   /// The server stops. Says what the protocol has to say, and closes.
   virtual void on_stop() { close(); }
 

@@ -7,7 +7,6 @@
 #include <array>
 #include <cerrno>
 
-#include "raft/base/reason.h"
 #include "server/clients/rpc/grpc_timeout.h"
 #include "server/clients/rpc/net_loop.h"
 
@@ -19,6 +18,8 @@ namespace {
 
 /// Output of one connection before others have their turn.
 constexpr size_t kTurnBytes = 256 << 10;
+/// Reads of an overloaded connection before others have their turn.
+constexpr size_t kOverloadedReadsMax = 8;
 constexpr Duration kWritePause = Duration::micros(400);
 /// An idle connection keeps no larger output buffer.
 constexpr size_t kKeptBytes = 16 << 10;
@@ -84,25 +85,36 @@ void Http2Session::read_later() {
 }
 
 void Http2Session::read() {
+  if (account_->flood_mark()->take_report()) pacer_.on_overload();
+  const bool is_overloaded = pacer_.may_be_overloaded() && pacer_.is_overloaded(now());
+  const uint64_t enough = core_.frames() + InputPacer::kFullTurn.frames;
+  for (size_t reads = 1; read_once(); ++reads)
+    if (!is_overloaded || reads == kOverloadedReadsMax || core_.frames() >= enough || receives_much()) return read_later();
+}
+
+bool Http2Session::read_once() {
   read_waiting_ = write_waiting_ && core_.has_too_many_queued_frames();
-  if (read_waiting_) return;  // until the socket has room, or the deadline of the write ends the connection
+  if (read_waiting_) return false;  // until the socket has room, or the deadline of the write ends the connection
   if (!lingering_ && !received_.empty()) {
-    if (core_.pause_if_too_fast()) return;  // until the timer
+    if (core_.pause_if_too_fast()) return false;  // until the timer
     quiet_since_tick_ = loop_.tick();
     take_received();
-    return read_later();
+    return true;
   }
   const std::span<char> buffer = loop_.read_buffer();
   const ssize_t got = tls_ ? tls_->receive(buffer.data(), buffer.size()) : ::recv(socket_, buffer.data(), buffer.size(), MSG_DONTWAIT);
   const bool tls_has_more = tls_ && (tls_->has_input() || input_ends_);
-  if (got < 0 && errno == EAGAIN) return tls_has_more ? read_later() : pacer_.on_drained();
-  if (got <= 0) return drop(got == 0 || errno == ECONNRESET);
+  if (got < 0 && errno == EAGAIN) {
+    if (!tls_has_more) pacer_.on_drained();
+    return tls_has_more;
+  }
+  if (got <= 0) return drop(got == 0 || errno == ECONNRESET), false;
   const auto bytes = static_cast<size_t>(got);
   loop_.counters().bytes_received.fetch_add(bytes, std::memory_order_relaxed);
   if (!core_.is_http_only()) loop_.counters().grpc_bytes_received.fetch_add(bytes, std::memory_order_relaxed);
   if (lingering_) {
     lingered_bytes_ += bytes;
-    if (lingered_bytes_ > kLingerBytesMax) return drop();
+    if (lingered_bytes_ > kLingerBytesMax) return drop(), false;
   } else {
     const std::string_view input(buffer.data(), bytes);
     const bool seldom = std::exchange(quiet_since_tick_, loop_.tick()) != loop_.tick();
@@ -110,8 +122,9 @@ void Http2Session::read() {
     if (rests_ && seldom && written_ == output_.size() && is_ping(input)) answer_ping(input);
     else received_ = Bytes::copy_of(take(input));
   }
-  if (bytes == buffer.size() || input_ends_ || tls_has_more) read_later();  // there may be more, and no event will tell of it
-  else if (received_.empty()) pacer_.on_drained();
+  if (bytes == buffer.size() || input_ends_ || tls_has_more) return !is_closed();
+  if (received_.empty()) pacer_.on_drained();
+  return false;
 }
 
 /// All that an agent at rest says for hours. Its session need not hear of it: that would take twice the time, most of it
@@ -138,7 +151,8 @@ std::string_view Http2Session::parse(std::string_view bytes) {
                            pacer_.must_share(loop_.submitted() - submitted_, now());
   const auto has_copied_enough = [&] { return shares_turn && InputPacer::is_enough(received - bytes.size(), parsed()); };
   const auto must_pause = [&] {
-    if (loop_.limits().clock_ticks && window_.is_full(loop_)) core_.pause_input(SubmitWindow::kPause);
+    if (core_.pause_if_too_fast()) return true;
+    if (loop_.limits().clock_ticks && window_.is_full(loop_)) core_.pause_input(window_.pause());
     return core_.pause_if_too_fast();
   };
   while (!bytes.empty() && parsed() < turn.frames && !has_copied_enough() && !must_pause()) {
@@ -184,11 +198,7 @@ void Http2Session::post_flush() {
   }));
 }
 
-void Http2Session::on_reply(Reply&& reply) {
-  const auto* status = std::get_if<Status>(&reply.body);
-  if (status != nullptr && status->reason() == Reason::kOverloaded) pacer_.on_overload_refusal();
-  core_.on_reply(std::move(reply));
-}
+void Http2Session::on_reply(Reply&& reply) { core_.on_reply(std::move(reply)); }
 
 void Http2Session::resume() { flush(); }
 
@@ -344,9 +354,12 @@ ReplySink* Http2Session::sink() { return &loop_; }
 uint64_t Http2Session::make_token() { return loop_.make_token(*this); }
 
 void Http2Session::submit(Request&& request) {
-  if (auto* gone = std::get_if<CancelCall>(&request)) gone->given_up = gives_up_;
+  if (auto* gone = std::get_if<CancelCall>(&request)) {
+    gone->given_up = gives_up_;
+    if (gone->is_write && pacer_.may_be_flooding()) pacer_.on_overload();
+  }
   ++submitted_;
-  window_.count_request();
+  window_.count_request(request);
   loop_.submit(std::move(request));
 }
 

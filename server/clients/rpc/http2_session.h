@@ -31,6 +31,7 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   void on_not_current(ServiceState state) override;
   void on_stop_soon() override;
   [[nodiscard]] Activity activity() const override { return core_.has_short_call() ? Activity::kOpenRequest : Activity::kNone; }
+  [[nodiscard]] size_t open_calls() const override { return core_.calls(); }
   void on_stop() override;
   void on_ready(ReadySockets::Ready ready) override;
 
@@ -48,6 +49,8 @@ class Http2Session final : public Connection, private GrpcCore::Host {
   /// Works like send(2), through TLS if the connection has it.
   ssize_t send(const char* data, size_t size);
   void read();
+  /// Returns true if there may be more input, of which no event will tell.
+  bool read_once();
   void read_later();
   void answer_ping(std::string_view ping);
   /// Returns the rest that must wait for the next turn.

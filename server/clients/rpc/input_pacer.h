@@ -3,7 +3,9 @@
 // A write needs several turns, and each waits for the input of all connections. So a connection that sends
 // thousands of calls at once gets short turns with pauses between them while other connections are active.
 // That still allows about 40,000 calls a second. A connection that is alone is never slowed down.
-// Nor is one whose writes the node refuses for overload: unread calls would use up their time in the socket.
+//
+// Nor is one whose writes are overloaded. Its calls would use up their time in the socket, oldest first,
+// where the node cannot see how long they wait. So it is read until its turn is full.
 //
 // Pure. Each connection owns one.
 #pragma once
@@ -44,7 +46,15 @@ class InputPacer {
     backlog_frames_ += frames;
     has_flooded_ |= backlog_frames_ >= kFloodFrames;
   }
-  void on_overload_refusal() { was_refused_ = true; }
+  /// Its writes wait long at the node, or the client has given one up while more input waits.
+  void on_overload() { was_overloaded_ = true; }
+  /// If false, the caller need not read the clock for is_overloaded().
+  [[nodiscard]] bool may_be_overloaded() const { return was_overloaded_ || overloaded_until_.us != 0; }
+  bool is_overloaded(Instant now) {
+    if (std::exchange(was_overloaded_, false)) overloaded_until_ = now + kFloodMemory;
+    if (overloaded_until_ <= now) overloaded_until_ = Instant();
+    return overloaded_until_.us != 0;
+  }
   /// The connection has no more input for now.
   void on_drained() { backlog_frames_ = 0; }
   /// If false, the next turn is a full one, and the caller need not read the clock for next_turn().
@@ -56,8 +66,8 @@ class InputPacer {
   }
   /// True if the connection's input must leave time for the others.
   bool must_share(uint64_t others_requests, Instant now) {
-    if (std::exchange(was_refused_, false)) unpaced_until_ = now + kFloodMemory;
-    return are_others_active(others_requests, now) && unpaced_until_ <= now;
+    const bool is_exempt = is_overloaded(now);
+    return are_others_active(others_requests, now) && !is_exempt;
   }
   [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
     if (std::exchange(has_flooded_, false)) floods_until_ = now + kFloodMemory;
@@ -71,8 +81,8 @@ class InputPacer {
   Instant floods_until_;
   uint64_t others_requests_ = 0;
   Instant active_until_;
-  bool was_refused_ = false;  ///< since the last must_share()
-  Instant unpaced_until_;
+  bool was_overloaded_ = false;  ///< since the last is_overloaded()
+  Instant overloaded_until_;
 };
 
 }  // namespace rallypoint::server

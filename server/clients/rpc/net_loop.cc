@@ -194,12 +194,25 @@ void Connection::close() {
 }
 
 void NetLoop::closed(Connection& connection) {
-  if (closed_.empty()) post([this] { drop_closed(); });
   closed_.push_back(connection.shared_from_this());
+  drop_closed_later();
 }
 
-void NetLoop::drop_closed() {
-  for (const auto& connection : std::exchange(closed_, {})) {
+void NetLoop::drop_closed_later() {
+  if (closed_.empty() || std::exchange(is_drop_posted_, true)) return;
+  post([this] {
+    is_drop_posted_ = false;
+    drop_closed();
+    drop_closed_later();
+  });
+}
+
+size_t NetLoop::drop_closed() {
+  size_t work = 0;
+  while (!closed_.empty() && work < kCallsPerSlice) {
+    const std::shared_ptr<Connection> connection = std::move(closed_.front());
+    closed_.pop_front();
+    work += kCallsPerSocket + connection->open_calls();
     connection->on_close();
     std::shared_ptr<Connection>& place = slots_[connection->slot_];
     if (place != connection) continue;  // become_http2() has given it to another one
@@ -207,6 +220,7 @@ void NetLoop::drop_closed() {
     free_slots_.push_back(connection->slot_);
     counters_.connections.fetch_sub(1, std::memory_order_relaxed);
   }
+  return work;
 }
 
 uint64_t NetLoop::make_token(const Connection& connection) { return ++serial_ << kSlotBits | connection.slot_; }
@@ -224,28 +238,37 @@ void NetLoop::arm_tick() {
 void NetLoop::on_tick() {
   ++tick_;
   update_date();
-  for (size_t slot = 0; slot < slots_.size(); ++slot) {
-    if (tick_ < rest_until_[slot]) continue;
-    if (Connection* connection = open_at(slot)) connection->on_tick(tick_);
-    if (!closed_.empty()) drop_closed();  // Its memory may spare the next stalled connection.
-  }
-  if (const uint64_t count = net::revoked_connection_count(); std::exchange(revocations_seen_, count) != count)
-    for (size_t slot = 0; slot < slots_.size(); ++slot)
-      if (Connection* connection = open_at(slot); connection != nullptr && connection->peer_.is_revoked()) connection->close();
-  if (const ServiceState state = backend_.service_state(); state.sends_away)
-    for (size_t slot = 0; slot < slots_.size(); ++slot)
-      if (Connection* connection = open_at(slot)) connection->on_not_current(state);
-  watch_node();
+  if (visit_) return;  // The connections that it has passed wait for the next tick.
+  const uint64_t revocations = net::revoked_connection_count();
+  visit_ = {.has_revocations = std::exchange(revocations_seen_, revocations) != revocations, .is_node_hung = is_node_hung()};
+  visit_connections();
 }
 
-void NetLoop::watch_node() {
+void NetLoop::visit_connections() {
+  const ServiceState state = backend_.service_state();
+  const bool concerns_calls = state.sends_away || visit_->is_node_hung;
+  for (size_t work = 0; visit_->next_slot < slots_.size();) {
+    if (work >= kCallsPerSlice) return post([this] { visit_connections(); });
+    const size_t slot = visit_->next_slot++;
+    const bool is_due = rest_until_[slot] <= tick_;
+    Connection* const connection = is_due || concerns_calls || visit_->has_revocations ? open_at(slot) : nullptr;
+    if (connection == nullptr) continue;
+    work += 1 + (concerns_calls ? kCallsPerSocket + connection->open_calls() : 0);
+    if (is_due) connection->on_tick(tick_);
+    if (visit_->has_revocations && connection->peer_.is_revoked()) connection->close();
+    if (state.sends_away && !connection->is_closed()) connection->on_not_current(state);
+    if (visit_->is_node_hung && !connection->is_closed()) connection->on_hang();
+    work += drop_closed();  // Its memory may spare the next stalled connection.
+  }
+  visit_.reset();
+}
+
+bool NetLoop::is_node_hung() {
   const ClusterView view = backend_.cluster_view();
-  if (view.members.size() < 2) return;  // there is nobody to send them to
+  if (view.members.size() < 2) return false;  // there is nobody to send them to
   const Instant active_at = view.active_at;
   if (active_at != node_active_at_ || active_at.us == 0) node_active_at_ = active_at, node_active_tick_ = tick_;
-  if ((tick_ - node_active_tick_) * limits_.tick < limits_.hang_time) return;
-  for (size_t slot = 0; slot < slots_.size(); ++slot)
-    if (Connection* connection = open_at(slot)) connection->on_hang();
+  return (tick_ - node_active_tick_) * limits_.tick >= limits_.hang_time;
 }
 
 void NetLoop::update_date() {
@@ -276,7 +299,7 @@ Connection::Activity NetLoop::activity() const {
 void NetLoop::stop_all() {
   for (size_t slot = 0; slot < slots_.size(); ++slot)
     if (Connection* connection = open_at(slot)) connection->on_stop();
-  drop_closed();
+  while (!closed_.empty()) drop_closed();
 }
 
 }  // namespace rallypoint::server

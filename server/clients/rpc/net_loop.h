@@ -4,7 +4,7 @@
 //
 // deliver(), stop() and post-like calls are thread safe; everything else belongs to the loop's thread. That is its own,
 // another loop's (server/clients/client_port/loop_group.h), or, on few cores, the one whose rounds it shares (server/lifecycle/member/shared_loop.h).
-// It never waits for the backend and never blocks on a socket.
+// It never waits for the backend and never blocks on a socket. What concerns all its connections at once runs in slices.
 #pragma once
 
 #include <array>
@@ -15,6 +15,7 @@
 #include <functional>
 #include <memory>
 #include <mutex>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -109,14 +110,24 @@ class NetLoop final : public ReplySink {
   static constexpr uint32_t kSlotBits = 20;
   static constexpr uint64_t kSlotMask = (1u << kSlotBits) - 1;
 
+  /// A slice ends after the connections with so many calls. Each call takes about a microsecond.
+  static constexpr size_t kCallsPerSlice = 2048;
+  /// Closing a socket takes as long as ending so many calls.
+  static constexpr size_t kCallsPerSocket = 16;
+
   void drain();
   void arm_tick();
-  void watch_node();
+  /// True if the node has stood still for too long, and other members could serve its clients.
+  bool is_node_hung();
+  /// One slice of a tick's visit to all connections. It posts the next one.
+  void visit_connections();
   void update_date();
   /// The connection in this slot, if there is one and it is open.
   [[nodiscard]] Connection* open_at(uint64_t slot) const;
-  /// Tells connections that were closed, and lets go of them. Only from the loop itself, never from within a connection.
-  void drop_closed();
+  /// Tells one slice of the connections that were closed, and lets go of them. Returns the work that it took, in calls.
+  /// Only from the loop itself, never from within a connection.
+  size_t drop_closed();
+  void drop_closed_later();
   void stop_all();
   void end_aside();
   void run_large_reads();
@@ -134,6 +145,12 @@ class NetLoop final : public ReplySink {
   std::vector<std::shared_ptr<Connection>> slots_;
   std::vector<uint64_t> rest_until_;  // ticks, by slot
   uint64_t revocations_seen_ = 0;
+  struct Visit {
+    size_t next_slot = 0;
+    bool has_revocations = false;
+    bool is_node_hung = false;
+  };
+  std::optional<Visit> visit_;  // while a tick has not reached all connections
   std::vector<uint32_t> free_slots_;
   uint64_t serial_ = 0;
   uint64_t submitted_ = 0;
@@ -155,7 +172,8 @@ class NetLoop final : public ReplySink {
   std::deque<std::function<void()>> large_reads_;  // at most one for each connection
   std::vector<Request> requests_;  // of this round
   std::vector<Connection*> to_resume_;              // none of them is destroyed before the end of drain()
-  std::vector<std::shared_ptr<Connection>> closed_;  // until drop_closed()
+  std::deque<std::shared_ptr<Connection>> closed_;  // until drop_closed()
+  bool is_drop_posted_ = false;
 
   std::mutex mutex_;             // guards mailbox_ only
   std::vector<Reply> mailbox_;   // bounded by the open calls and the backend's own limits per watch

@@ -28,6 +28,7 @@
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "server/common/obs/histogram.h"
+#include "server/common/protocol/backlog.h"
 #include "server/common/protocol/freshness.h"
 #include "server/common/protocol/memory_account.h"
 #include "server/common/protocol/v3_kinds.h"
@@ -126,7 +127,11 @@ struct V3KeepAlive {
 };
 
 /// A stream of watches: opened by its first WatchMessage, ended by CancelCall. Answers are Reply::watch.
-struct V3WatchMessage { Call call; std::unique_ptr<google::protobuf::Message> message; };  ///< an etcdserverpb.WatchRequest
+struct V3WatchMessage {
+  Call call;
+  std::unique_ptr<google::protobuf::Message> message;  ///< an etcdserverpb.WatchRequest
+  Backlog::Part unhandled = {};                        ///< The transport sets it.
+};
 /// The stream's own queue is full (false), or has drained (true): the node holds its events back meanwhile and reads
 /// them from history later.
 struct V3WatchFlow {
@@ -170,6 +175,7 @@ struct CancelCall {
   bool given_up = false;  ///< we hung up, as after a silence: the client may live, and believe that its call is held
   /// The client stays. Only a v3 write that was never proposed ends, and it is answered with the reason kNotCurrent.
   bool only_if_unproposed = false;
+  bool is_write = false;  ///< For the transport: a v3 write has ended without its answer.
 };
 
 using Request = std::variant<V2Write, V2Read, V2Watch, CancelWatch, ChangeMember, V3Write, V3Read, V3KeepAlive, V3WatchMessage, V3WatchFlow,

@@ -1,6 +1,6 @@
-// FloodMark: tells a net loop that the node would refuse the next writes of a connection
-// (server/coordination/calls/write_queue.h). The net loop refuses them for much less CPU, which is left for
-// other writes.
+// FloodMark: tells a net loop that an overloaded connection has enough new writes waiting
+// (server/coordination/calls/write_queue.h). The net loop refuses further ones for half of the CPU time that
+// the node would need, which is left for other writes.
 //
 // Any thread may use it.
 #pragma once
@@ -36,7 +36,14 @@ class FloodMark {
     return true;
   }
 
+  /// The connection's writes wait long, so it must not hold more of them back
+  /// (server/clients/rpc/input_pacer.h).
+  void report_overload() { is_reported_ = true; }
+  /// True if that was reported since the last call.
+  bool take_report() { return is_reported_ && is_reported_.exchange(false); }
+
  private:
+  std::atomic<bool> is_reported_ = false;
   std::atomic<auth::Caller> caller_ = auth::Caller::kAnonymous;
   std::atomic<int64_t> timeout_max_us_ = 0;
   std::atomic<uint64_t> refused_ = 0;

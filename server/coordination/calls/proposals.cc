@@ -48,7 +48,7 @@ void Proposals::add(Call call, Kind kind, std::string body, Instant deadline, Wr
     release(std::move(write), /*uses_reserve=*/true);
   } else {
     window_.on_full();
-    queue_.push(std::move(write));
+    queue_.push(std::move(write), window_.delay());
   }
 }
 

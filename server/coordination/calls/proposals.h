@@ -40,13 +40,6 @@ class Proposals {
   /// How long the writes of clients took until they were applied or timed out.
   [[nodiscard]] const Histogram::Picture& durations() const { return durations_; }
 
-  /// True if a v3 write of this size is part of a flood. Then the caller must refuse it, and need not encode
-  /// it.
-  bool refuse_at_once(const Call& call, size_t bytes, Instant deadline, WriteTraits traits) {
-    return !queue_.is_empty() && window_.is_advancing(now_) &&
-           queue_.refuse_at_once({call, Kind::kV3, {}, {}, deadline, now_, traits, proposal_cost(bytes)},
-                                 window_.delay());
-  }
   /// `body`: an encoded pb::Command that has its body and no origin.
   void add(Call call, Kind kind, std::string body, Instant deadline, WriteTraits traits = {});
   /// For what is true only now, and would do harm behind what is proposed later: it is proposed once. If the

@@ -11,9 +11,6 @@ constexpr uint64_t kBulkWriteCost = 64 << 10;
 constexpr Duration kRefusalMarginMax = Duration::millis(100);
 /// A write that is cancelled after this wait may have run out of time in its client.
 constexpr Duration kCancelledLate = Duration::millis(100);
-/// A refusal takes time too. If the backlog of a flood were refused faster, that would stall all clients.
-constexpr Duration kBacklogRefusalInterval = Duration::millis(2);
-constexpr Duration kFloodMarkLasts = Duration::millis(200);
 /// An ordered write waits so much longer in an outage, because its retry would lose its place.
 constexpr Duration kOrderedOutageMax = Duration::seconds(60);
 /// A large write may go out of turn after this time. Then the lines get so many times its cost.
@@ -34,8 +31,12 @@ Duration timeout_of(const PendingWrite& write) {
 
 }  // namespace
 
-bool WriteQueue::Failures::concern(const PendingWrite& write) const {
-  return count >= kFloodFailures && timeout_of(write).us <= 2 * longest_timeout.us;
+WriteQueue::Failures* WriteQueue::find_overload(const PendingWrite& write) {
+  if (write.traits.ordered_stream != 0) return nullptr;
+  const auto it = failures_.find(sender_of(write));
+  if (it == failures_.end() || it->second.count < kLineFailures) return nullptr;
+  // Writes with much more time may be a burst that will succeed.
+  return timeout_of(write).us <= 2 * it->second.longest_timeout.us ? &it->second : nullptr;
 }
 
 void WriteQueue::note_failure(const PendingWrite& write, Instant now) {
@@ -45,43 +46,38 @@ void WriteQueue::note_failure(const PendingWrite& write, Instant now) {
   failures.longest_timeout = std::max(failures.longest_timeout, timeout_of(write));
 }
 
-bool WriteQueue::refuse_at_once(const PendingWrite& write, Duration delay) {
-  // A quick refusal would make a client that retries send even more.
-  if (write.traits.is_retried || write.traits.priority != WritePriority::kNormal) return false;
-  const auto found = failures_.find(sender_of(write));
-  if (found == failures_.end()) return false;
-  auto& [sender, failures] = *found;
-  if (!failures.concern(write) || lines_.size_of(sender) == 0) return false;
+void WriteQueue::push(PendingWrite write, Duration delay) {
+  const Sender sender = sender_of(write);
   const Instant now = write.added;
-  const std::list<uint64_t>& line = lines_.line_of(sender);
-  if (now - writes_.find(line.front())->second.write.added < std::max(delay, ProposalWindow::kTargetDelay))
-    return false;
-  if (!failures.floods_since) {
-    failures.floods_since = now;
-    Instant next = now + delay;
-    for (const uint64_t number : line) {
-      const auto it = writes_.find(number);
-      next = next + kBacklogRefusalInterval;
-      if (failures.concern(it->second.write) && next < it->second.deadline) writes_.set_deadline(it, next);
-    }
-  }
-  if (FloodMark* mark = sender.account.flood_mark(); mark != nullptr && sender.stream == 0)
-    mark->set(write.call.caller, Duration::micros(2 * failures.longest_timeout.us));
-  failures.last = failures.marked = now;
-  note_overload(now);
-  ++overload_.refused_writes;
-  return true;
-}
-
-void WriteQueue::push(PendingWrite write) {
-  const auto position = lines_.push(sender_of(write), writes_.next_number(), write.cost);
-  Duration margin = std::min(Duration::micros(timeout_of(write).us / 50), kRefusalMarginMax);
-  // In a line that is too long, each write would be proposed at its last moment, and many would be late.
-  if (const auto it = failures_.find(sender_of(write)); it != failures_.end() && it->second.concern(write))
-    margin.us = timeout_of(write).us / 4;
+  const Duration margin = std::min(Duration::micros(timeout_of(write).us / 50), kRefusalMarginMax);
   const Instant deadline =
       write.traits.ordered_stream != 0 ? write.deadline + kOrderedOutageMax : write.deadline - margin;
-  writes_.add({write.call, deadline, std::move(write), position});
+  Failures* const overload = find_overload(write);
+  const auto position = lines_.push(sender, writes_.next_number(), write.cost);
+  const auto it =
+      writes_.find(writes_.add({write.call, deadline, std::move(write), position, overload != nullptr}));
+  if (overload != nullptr)
+    writes_.set_deadline(it, std::min(deadline, add_new(it->second.write, *overload, delay)));
+  const bool waits_long = now - writes_.find(lines_.line_of(sender).front())->second.write.added >= kLongWait;
+  if (FloodMark* mark = sender.account.flood_mark(); mark != nullptr && (waits_long || overload != nullptr))
+    mark->report_overload();
+}
+
+Instant WriteQueue::add_new(const PendingWrite& write, Failures& overload, Duration delay) {
+  const Instant now = write.added;
+  if (!overload.overloaded_since) overload.overloaded_since = now;
+  if (!overload.has_new_since) overload.has_new_since = now;
+  // A quick refusal would make a client that retries send even more.
+  if (write.traits.is_retried) return write.deadline;
+  const Duration round_trip = std::max(delay, ProposalWindow::kTargetDelay);
+  const Sender sender = sender_of(write);
+  FloodMark* const mark = sender.stream == 0 ? sender.account.flood_mark() : nullptr;
+  if (mark != nullptr && now - *overload.has_new_since >= round_trip) {
+    mark->set(write.call.caller, Duration::micros(2 * overload.longest_timeout.us));
+    overload.last = now;
+    note_overload(now);
+  }
+  return now + Duration::micros(kNewWriteRoundTrips * round_trip.us) + delay;
 }
 
 PendingWrite WriteQueue::pop(Instant now) {
@@ -97,19 +93,27 @@ WaitingCalls<WriteQueue::Item>::Iterator WriteQueue::choose(Instant now) {
     owed_to_lines_ = kOutOfTurnFactor * oldest.cost;
     return writes_.begin();
   }
-  const auto it = writes_.find(lines_.next_line().front());
+  const auto it = choose_in(lines_.next_line());
   last_cost_ = it->second.write.cost;
   lines_.charge_line(last_cost_);
   owed_to_lines_ -= std::min(owed_to_lines_, last_cost_);
   return it;
 }
 
+WaitingCalls<WriteQueue::Item>::Iterator WriteQueue::choose_in(const std::list<uint64_t>& line) {
+  const auto oldest = writes_.find(line.front());
+  const Failures* const overload = find_overload(oldest->second.write);
+  if (overload == nullptr || !overload->overloaded_since) return oldest;
+  const auto newest = writes_.find(line.back());
+  return find_overload(newest->second.write) != nullptr ? newest : oldest;
+}
+
 void WriteQueue::forget_failures(Instant now) {
   std::erase_if(failures_, [&](const auto& line) {
     const auto& [sender, failures] = line;
     const bool is_over =
-        now - failures.last > kLongWait || now - failures.floods_since.value_or(now) > kFloodLastsMax;
-    if (is_over || now - failures.marked > kFloodMarkLasts) clear_mark(sender);
+        now - failures.last > kLongWait || now - failures.overloaded_since.value_or(now) > kLineOverloadMax;
+    if (is_over) clear_mark(sender);
     return is_over;
   });
 }
@@ -156,7 +160,12 @@ bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind, Instant now
 PendingWrite WriteQueue::remove(WaitingCalls<Item>::Iterator it) {
   const Sender sender = sender_of(it->second.write);
   lines_.erase(sender, it->second.position);
-  if (!failures_.empty() && lines_.size_of(sender) == 0) clear_mark(sender);
+  const auto failures = failures_.find(sender);
+  if (failures != failures_.end() &&
+      (lines_.size_of(sender) == 0 || !writes_.find(lines_.line_of(sender).back())->second.is_new)) {
+    failures->second.has_new_since.reset();
+    clear_mark(sender);
+  }
   return writes_.take(it).write;
 }
 

@@ -1,15 +1,20 @@
 // WriteQueue: the writes of clients that wait for room in the ProposalWindow. Users and connections get equal
 // shares of that room (server/coordination/calls/fair_queue.h).
 //
-// A line keeps its order. A write is refused only when its time is too short for a round trip, so a burst
-// that the cluster can apply in time succeeds. But a line that goes on sending while its writes fail is a
-// flood. It is kept short, and its surplus is refused at once. Otherwise its calls would use up their time in
-// the client, where they wait for a free stream, and none would be answered in time.
+// A line keeps its order, and a write is refused only when its time is too short for a round trip. So a burst
+// that the cluster can apply in time succeeds.
+//
+// But if writes of a line run out of time and its client goes on, the oldest write is always about to expire,
+// and its answer would come too late. Such a line serves its newest write first, as in the adaptive LIFO of
+// "Fail at Scale" (Maurer, 2015). It keeps only the new writes of a few round trips, and its FloodMark
+// refuses the surplus. Otherwise they would hold all streams of the connection, and later calls would use up
+// their time in the client while they wait for one.
 //
 // Owned by Proposals, single-threaded.
 #pragma once
 
 #include <cstdint>
+#include <list>
 #include <map>
 #include <optional>
 
@@ -26,15 +31,15 @@ class WriteQueue {
   /// An overload ends after this time without either.
   static constexpr Duration kOverloadLasts = Duration::seconds(5);
 
-  /// A line floods the member when so many of its writes have run out of time, and it sends another.
-  static constexpr uint32_t kFloodFailures = 8;
-  /// Then it gets another chance. Callers that repeat a refused write at once would never end their flood.
-  static constexpr Duration kFloodLastsMax = Duration::seconds(60);
+  /// A line is overloaded when so many of its writes have run out of time, each within kLongWait of the last.
+  static constexpr uint32_t kLineFailures = 8;
+  /// Then it tries its order again. Callers that repeat a refused write at once would keep it overloaded.
+  static constexpr Duration kLineOverloadMax = Duration::seconds(60);
+  /// A new write of an overloaded line is refused after so many round trips.
+  static constexpr int64_t kNewWriteRoundTrips = 4;
 
-  /// True if the write, which needs no command yet, must be refused as part of a flood. Such a line holds
-  /// only the writes of one round trip, which takes `delay`.
-  bool refuse_at_once(const PendingWrite& write, Duration delay);
-  void push(PendingWrite write);
+  /// Proposed writes take `delay`.
+  void push(PendingWrite write, Duration delay);
   /// Removes the write whose turn it is. Requires one.
   PendingWrite pop(Instant now);
   /// Call this in each tick.
@@ -58,22 +63,25 @@ class WriteQueue {
     Instant deadline;  ///< A little before that of the write, because round trips vary.
     PendingWrite write;
     FairQueue<uint64_t>::Position position;
+    bool is_new = false;  ///< It came while its line was overloaded.
   };
   /// Of a line, until it has had none for kLongWait.
   struct Failures {
     uint32_t count = 0;
     Duration longest_timeout;
     Instant last;
-    Instant marked;  ///< when its FloodMark was last set
-    std::optional<Instant> floods_since;
-
-    /// Writes with much more time may be a burst that will succeed.
-    [[nodiscard]] bool concern(const PendingWrite& write) const;
+    std::optional<Instant> overloaded_since;  ///< from the first new write on
+    std::optional<Instant> has_new_since;     ///< while new writes wait
   };
 
+  /// The failures that make this write one of an overloaded line, or null.
+  Failures* find_overload(const PendingWrite& write);
+  /// Returns until when the write may wait.
+  Instant add_new(const PendingWrite& write, Failures& overload, Duration delay);
   void clear_mark(const Sender& sender);
   void note_failure(const PendingWrite& write, Instant now);
   WaitingCalls<Item>::Iterator choose(Instant now);
+  WaitingCalls<Item>::Iterator choose_in(const std::list<uint64_t>& line);
   PendingWrite remove(WaitingCalls<Item>::Iterator it);
   void note_overload(Instant now);
   [[nodiscard]] bool is_overloaded(Instant now) const;

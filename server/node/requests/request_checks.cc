@@ -5,7 +5,6 @@
 
 #include "raft/base/reason.h"
 #include "server/common/protocol/errors.h"
-#include "server/node/requests/write_traits.h"
 #include "server/state/space_rules.h"
 
 namespace rallypoint::server {
@@ -86,7 +85,6 @@ bool RequestChecks::pass(Request& request, const RequestContext& context, bool h
   if (status.is_ok()) status = check_crashes(request);
   if (status.is_ok()) status = check_disks(request, facts);
   if (status.is_ok()) status = check_quota(request, facts, context);
-  if (status.is_ok()) status = check_overload(request, context.now);
   if (status.is_ok()) return true;
 
   if (std::holds_alternative<V2Write>(request) && status.reason() == Reason::kNoSpace) {
@@ -141,15 +139,6 @@ Status RequestChecks::check_quota(const Request& request, const WriteFacts& fact
   // Below version 5, it is the alarm that refuses a retry without a kept answer.
   parts_.v3.writes().raise_quota_alarm(context);
   return facts.may_be_retry() ? Status::ok() : Status::of(Reason::kNoSpace);
-}
-
-Status RequestChecks::check_overload(const Request& request, Instant now) {
-  const auto* write = std::get_if<V3Write>(&request);
-  if (write == nullptr ||
-      !parts_.queues.proposals.refuse_at_once(write->call, write->message.size(),
-                                              parts_.v3.deadline(write->timeout, now), traits_of(*write)))
-    return Status::ok();
-  return Status::of(Reason::kTooManyRequests).with_reason(Reason::kOverloaded);
 }
 
 bool is_relayed(const V3KeepAlive& renewal, const FreshnessTracker& freshness, const StateMachine& machine) {

@@ -1,9 +1,10 @@
 // RequestChecks: everything for which the member that gets a call refuses it before it is proposed. pass()
 // lists the checks in their order, which decides the error of a write that fails several.
 //
-// Three checks lie elsewhere. A net loop refuses a flood sooner, with the last error of this list
-// (server/common/protocol/flood_mark.h). The leader checks the disks again, because it sees the writes of all
-// members (server/node/write_admission.h). The state machine checks permissions and quotas in log order.
+// Three checks lie elsewhere. The WriteQueue refuses what the cluster cannot apply in time, and lets a net
+// loop refuse the surplus of a lasting overload before all other checks
+// (server/coordination/calls/write_queue.h). The leader checks the disks again, because it sees the writes of
+// all members (server/node/write_admission.h). The state machine checks permissions and quotas in log order.
 //
 // Owned by Requests, single-threaded.
 #pragma once
@@ -65,7 +66,6 @@ class RequestChecks {
   [[nodiscard]] Status check_disks(const Request& request, const WriteFacts& facts) const;
   /// Raises the alarm NOSPACE if the write would exceed the quota.
   Status check_quota(const Request& request, const WriteFacts& facts, const RequestContext& context);
-  Status check_overload(const Request& request, Instant now);
 
   const Parts parts_;
   const DiskRoom* disks_ = nullptr;

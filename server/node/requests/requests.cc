@@ -51,9 +51,17 @@ void Requests::take(std::vector<Request>&& batch, StateMachine& machine, Instant
   const RequestContext context{machine, now, at};
   for (Request& request : batch) {
     yield_point();
+    auto* const message = std::get_if<V3WatchMessage>(&request);
+    if (message != nullptr && watch_inbox_.defer(*message)) continue;
     if (checks_.pass(request, context)) admit(std::move(request), context, clock);
   }
   renewals_.tick(now);
+}
+
+void Requests::take_waiting_messages(const RequestContext& context, const v2::Clock& clock) {
+  for (size_t i = 0; i < WatchInbox::kMessagesPerTurn && !watch_inbox_.is_empty(); ++i)
+    if (Request request = watch_inbox_.pop(); checks_.pass(request, context))
+      admit(std::move(request), context, clock);
 }
 
 void Requests::take_reads(std::vector<Request>&& reads, const RequestContext& context,
@@ -123,6 +131,7 @@ void Requests::cancel(const CancelCall& request, const RequestContext& context) 
       v3_.writes().fail_write(request.call, not_current_error(state.freshness), context.at);
     return;
   }
+  watch_inbox_.cancel(request.call);
   gate_.cancel(request.call);
   relay_.cancel(request.call);
   if (!RALLY_SERVER_BUG(kVanishedClientStays)) v3_.cancel(request.call);
@@ -200,7 +209,7 @@ void Requests::follow_policy(const RequestContext& context) {
   if (!policy.enabled || RALLY_SERVER_BUG(kRevokedWatchGoesOn)) return;
   const PolicyChange change{*before, policy};
   v2_.policy_changed(change, context);
-  v3_.policy_changed(change, context);
+  v3_.policy_changed(change, policy_, context);
   service_->policy_changed(change, context);
 }
 
@@ -332,6 +341,7 @@ void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition
 
 void Requests::flush() {
   queues_.long_reads.end_turn();
+  watch_inbox_.end_turn();
   service_->end_turn();
   v3_.flush_watches(freshness_.state().freshness);
   queues_.replies.flush();

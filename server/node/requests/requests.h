@@ -7,7 +7,8 @@
 //             +--> [reads: wait for a read index] --> execute_read() --> [long_reads] --+
 //             +-- serializable -----------------------^                  (if large)
 //
-// Before admit(), a request passes the RequestChecks.
+// Before admit(), a request passes the RequestChecks. A message of a watch stream may wait in the WatchInbox
+// before that.
 // The queues in brackets are in RequestQueues. A call leaves them early by cancel() or at its deadline.
 // Writes and reads are retried after an election, so a client sees a pause and not an error. A write is
 // applied once however often it is proposed (server/state/sessions.h).
@@ -32,6 +33,7 @@
 #include "server/node/requests/request_queues.h"
 #include "server/node/requests/v2_requests.h"
 #include "server/node/requests/v3_requests.h"
+#include "server/node/requests/watch_inbox.h"
 #include "server/state/state_machine.h"
 
 namespace rallypoint::server {
@@ -76,6 +78,10 @@ class Requests {
 
   /// Admits serializable ranges while an entry is being applied, and delivers the answers of the short ones.
   void take_reads(std::vector<Request>&& reads, const RequestContext& context, const v2::Clock& clock);
+
+  /// Admits the next messages of the WatchInbox. Call it once in each turn, after take().
+  void take_waiting_messages(const RequestContext& context, const v2::Clock& clock);
+  [[nodiscard]] bool has_waiting_messages() const { return !watch_inbox_.is_empty(); }
 
   /// Returns the commands to send to the leader now. They stay in the queue until they are applied.
   std::vector<Bytes> take_proposals(Instant now) {
@@ -162,6 +168,7 @@ class Requests {
   RenewalRelay relay_{self_, limits_.session, queues_.replies};
   V2Requests v2_;
   V3Requests v3_;
+  WatchInbox watch_inbox_;
   Readiness readiness_;
   AccessGate gate_{queues_, v3_, readiness_};
   FreshnessTracker freshness_;

@@ -3,6 +3,7 @@
 #include <memory>
 
 #include "raft/base/reason.h"
+#include "raft/base/yield.h"
 #include "server/node/requests/access_checks.h"
 #include "server/node/requests/inspect_reads.h"
 #include "server/node/requests/lease_reads.h"
@@ -191,15 +192,18 @@ void V3Requests::state_replaced(const RequestContext& context) {
   watches_.hub().state_replaced(context.machine.v3().keyspace(), header(context.at), context.now);
 }
 
-void V3Requests::policy_changed(const PolicyChange& change, const RequestContext& context) {
+void V3Requests::policy_changed(const PolicyChange& change, const PublishedPolicy& published,
+                                const RequestContext& context) {
   if (!lease_coordinator_.is_idle()) take_over_lease_questions(context);  // it checks no permissions
   for (const auto& [stream, call] : watches_.calls()) {
+    yield_point();
     if (!change.may_restrict(call.caller)) continue;
-    const auto reason_for = [&change, caller = call.caller](std::string_view key, std::string_view end) {
-      const Status status = change.after.check_range(caller, auth::Access::kRead, key, end);
+    const auto reason_for = [&published, caller = call.caller](std::string_view key, std::string_view end) {
+      const Status status = published.get()->check_range(caller, auth::Access::kRead, key, end);
       return status.is_ok() ? std::string() : cancel_reason_of(status);
     };
-    watches_.hub().cancel_if(stream, reason_for, context.machine.v3().keyspace(), header(context.at));
+    watches_.hub().cancel_if(stream, reason_for, context.machine.v3().keyspace(), header(context.at),
+                             context.now);
   }
   for (const Call& call : snapshots_.calls()) {
     if (change.after.allows_everything(call.caller)) continue;

@@ -13,6 +13,7 @@
 #include "server/coordination/lease_coordinator.h"
 #include "server/coordination/lease_renewals.h"
 #include "server/node/requests/directory_counts.h"
+#include "server/node/requests/published_policy.h"
 #include "server/node/requests/request_queues.h"
 #include "server/node/requests/snapshot_streams.h"
 #include "server/node/requests/v3_writes.h"
@@ -49,8 +50,10 @@ class V3Requests {
   /// Notifies watchers and waiting lease questions.
   void entries_applied(const Effects& effects, const RequestContext& context);
   void state_replaced(const RequestContext& context);
-  /// Ends the calls that have lost a permission.
-  void policy_changed(const PolicyChange& change, const RequestContext& context);
+  /// Ends the calls that have lost a permission. Many watchers are checked in slices, each against the policy
+  /// that is `published` by then.
+  void policy_changed(const PolicyChange& change, const PublishedPolicy& published,
+                      const RequestContext& context);
   /// Answers a request to create a watcher. The stream stays open.
   void refuse_watch(Call call, const Status& refusal, const RequestContext& context);
   /// Releases the state of a call whose client has left. Unknown calls are ignored.
@@ -66,7 +69,7 @@ class V3Requests {
   void resume(Call call);
   /// Answers the progress requests of watch streams.
   void answer_progress(const StateMachine& machine, const RaftPosition& at);
-  /// Tells the watchers of the stream where they can resume. The next flush_watches() then ends it.
+  /// Tells the watchers of the stream where they can resume. A later flush_watches() then ends it.
   void send_watch_away(Call call, const RequestContext& context) {
     watches_.send_away(call, context.machine.v3().keyspace(), header(context.at), context.now);
   }
@@ -74,7 +77,7 @@ class V3Requests {
   SnapshotStreams& snapshots() { return snapshots_; }
   void snapshot_part(SnapshotPart&& part, const StateMachine& machine, Instant now, const RaftPosition& at);
 
-  // Work in slices: long reads, including those of v2, and watchers that are behind.
+  // Work in slices: long reads, including those of v2, and what the watch hub has left.
   [[nodiscard]] bool has_slices() const { return queues_.long_reads.has_work() || hub().has_work(); }
   /// Runs one slice. Reads and watchers alternate. An error must stop the member.
   Status run_slice(const StateMachine& machine, Instant now, const v2::Clock& clock, const RaftPosition& at);

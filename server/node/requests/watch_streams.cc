@@ -26,9 +26,7 @@ void WatchStreams::close(Call call) {
 
 void WatchStreams::send_away(Call call, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header,
                              Instant now) {
-  if (const auto it = stream_of_call_.find(call_key(call)); it != stream_of_call_.end())
-    hub_.note_progress(it->second, keyspace, header, now);
-  sent_away_.push_back(call);
+  hub_.send_last_notes(open(call), keyspace, header, now);
 }
 
 void WatchStreams::flush(Replies& replies, Freshness freshness) {
@@ -51,7 +49,9 @@ void WatchStreams::flush(Replies& replies, Freshness freshness) {
   }
   // The member may have recovered since the net loop's request.
   if (freshness == Freshness::kCurrent) freshness = Freshness::kBehind;
-  for (const Call& call : std::exchange(sent_away_, {})) replies.fail(call, not_current_error(freshness), {});
+  for (const watch::StreamId stream : hub_.take_notified())
+    if (const auto it = call_of_stream_.find(stream); it != call_of_stream_.end())
+      replies.fail(it->second, not_current_error(freshness), {});
 }
 
 bool WatchStreams::has_room(watch::StreamId stream) const {

@@ -6,7 +6,6 @@
 
 #include <map>
 #include <unordered_map>
-#include <vector>
 
 #include "server/coordination/calls/replies.h"
 #include "server/coordination/calls/waiting_calls.h"
@@ -25,7 +24,7 @@ class WatchStreams final : private watch::OutputMeter {
   void close(Call call);
   /// Notifies the watchers of their progress, so that a compaction does not cancel them at the next member.
   void send_away(Call call, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
-  /// Moves the hub's output into the replies, and then ends the streams that were sent away.
+  /// Moves the hub's output into the replies, and then ends the streams that have got their last notes.
   void flush(Replies& replies, Freshness freshness);
 
   [[nodiscard]] const std::unordered_map<watch::StreamId, Call>& calls() const { return call_of_stream_; }
@@ -41,7 +40,6 @@ class WatchStreams final : private watch::OutputMeter {
   watch::StreamId next_stream_ = 1;
   std::map<CallKey, watch::StreamId> stream_of_call_;
   std::unordered_map<watch::StreamId, Call> call_of_stream_;
-  std::vector<Call> sent_away_;  ///< since the last flush()
 };
 
 }  // namespace rallypoint::server

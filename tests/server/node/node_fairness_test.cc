@@ -234,6 +234,38 @@ TEST_F(NodeFairness, LargeEventsWaitUntilClientsHaveRead) {
   EXPECT_EQ(read_all_expecting_at_most(kTotalBytes + 7 * kValueBytes), 200U);
 }
 
+TEST_F(NodeFairness, ABurstOfWatchersWaitsInOrderAndDelaysNoOtherClient) {
+  const auto create = [&](uint64_t token, uint64_t connection, int count) {
+    std::vector<Request> batch;
+    for (int i = 0; i < count; ++i) {
+      auto request = std::make_unique<etcdserverpb::WatchRequest>();
+      request->mutable_create_request()->set_key("k");
+      request->mutable_create_request()->set_watch_id(i + 1);
+      batch.emplace_back(
+          V3WatchMessage{{&node.answers, token, {}, node.accounts[connection]}, std::move(request)});
+    }
+    node.post(std::move(batch));
+  };
+  const auto created = [&](uint64_t token) {
+    std::vector<int64_t> ids;
+    for (const Reply& reply : node.answers.by_token[token])
+      for (const WatchPart& part : std::get<WatchParts>(reply.body).parts) ids.push_back(part.watch_id);
+    return ids;
+  };
+  const uint64_t burst = ++node.tokens, closed = ++node.tokens, quiet = ++node.tokens;
+  create(burst, 0, 20'000);
+  create(closed, 0, 1000);
+  create(quiet, 1, 1);
+  tell<CancelCall>(closed);
+  fill(1, 1);
+  wait_for(quiet);
+  EXPECT_LT(created(burst).size(), 10'000U);
+  cluster.run(Duration::seconds(2));
+  EXPECT_EQ(created(burst).size(), 20'000U);
+  EXPECT_TRUE(std::ranges::is_sorted(created(burst)));
+  EXPECT_EQ(node.loop->view().store.watchers, 20'001U);
+}
+
 TEST_F(NodeFairness, ASlowRangeStreamDelaysCompactionByAMinuteAtMost) {
   fill(50, kValueBytes);
   const uint64_t stream = read(range(), V3Read::Kind::kRangeStream);

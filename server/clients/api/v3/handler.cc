@@ -96,7 +96,8 @@ bool StreamHandler::open() {
 }
 
 void StreamHandler::on_wake() {
-  times_without_leader_ = rpc_.backend().cluster_view().has_leader() ? 0 : times_without_leader_ + 1;
+  // This runs for each stream, so it must not copy the view of the cluster.
+  times_without_leader_ = rpc_.backend().service_state().has_leader ? 0 : times_without_leader_ + 1;
   if (times_without_leader_ == kElectionsWithoutLeader) return fail(kNoLeader);
   if (const Status status = check_service(); !status.is_ok()) return fail(status);
   rpc_.wake_after(settings_.election_timeout);

@@ -174,7 +174,7 @@ TEST(InputPacer, SlowsAFloodOnlyWhileOthersAreActive) {
 
 TEST(InputPacer, LeavesARefusedFloodToTheNode) {
   InputPacer pacer;
-  pacer.on_overload_refusal();
+  pacer.on_overload();
   EXPECT_FALSE(pacer.must_share(1, Instant{1}));
   EXPECT_TRUE(pacer.must_share(2, Instant{1} + InputPacer::kFloodMemory));
 }

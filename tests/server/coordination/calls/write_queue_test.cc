@@ -36,8 +36,8 @@ class OverloadedMember : public testing::Test {
     for (int i = 0; i < count; ++i) {
       const Account account = accounts[first_connection + writer.sent++ % writer.connections];
       const Call call{.token = calls.size(), .account = account, .user = writer.user};
-      if (account.flood_mark()->refuse(call.caller, writer.bytes, writer.timeout) ||
-          proposals.refuse_at_once(call, writer.bytes, now + writer.timeout, writer.traits))
+      if (!writer.traits.is_retried &&
+          account.flood_mark()->refuse(call.caller, writer.bytes, writer.timeout))
         ++writer.refused;
       else
         proposals.add(call, writer.kind, command.SerializeAsString(), now + writer.timeout, writer.traits);
@@ -86,15 +86,33 @@ TEST_F(OverloadedMember, ABurstThatFitsIntoItsTimeSucceedsInOrder) {
   EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
 }
 
-TEST_F(OverloadedMember, AFloodIsRefusedAndDelaysNeitherOthersNorWhatFollows) {
-  run(15'000, 30, 1);
+TEST_F(OverloadedMember, ABurstThatSucceedsOnlyInOrderKeepsIt) {
+  run(2000, 33);
+  run(5000);
+  EXPECT_EQ(flood.applied.size(), 6600U);
+  EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
+}
+
+TEST_F(OverloadedMember, ALastingOverloadServesTheNewestWritesAndDelaysNoOthers) {
+  run(8000, 30, 1);
+  const size_t earlier = flood.applied.size(), first_call = calls.size();
+  run(2000, 30, 1);
+  const auto is_old = [&](uint64_t call) { return call < first_call; };
+  EXPECT_LT(
+      std::count_if(flood.applied.begin() + static_cast<ptrdiff_t>(earlier), flood.applied.end(), is_old),
+      400);
+  run(3000, 30, 1);
+  flood.slowest = {};
+  run(2000, 30, 1);
+  EXPECT_LT(flood.slowest, Duration::millis(300));
+  EXPECT_LT(proposals.waiting(), 1000U);
   EXPECT_GT(flood.applied.size(), 13'400U);
   EXPECT_GT(flood.refused, 5000U);
   EXPECT_EQ(flood.timed_out + other.timed_out + other.refused, 0U);
   EXPECT_LT(other.slowest, Duration::millis(250));
+  EXPECT_TRUE(std::ranges::is_sorted(other.applied));
   EXPECT_TRUE(proposals.overload().is_overloaded);
-  EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
-  run(500);
+  run(200);
   send(flood, 1);
   run(200);
   EXPECT_EQ(std::ranges::count(flood.applied, calls.size() - 1), 1);
@@ -102,6 +120,30 @@ TEST_F(OverloadedMember, AFloodIsRefusedAndDelaysNeitherOthersNorWhatFollows) {
   EXPECT_FALSE(proposals.overload().is_overloaded);
   EXPECT_EQ(proposals.overload().refused_writes, flood.refused);
   EXPECT_EQ(accounts.pools->used(Pool::kWaiting), 0U);
+
+  flood = {};
+  send(flood, 4000);
+  run(5000);
+  EXPECT_EQ(flood.applied.size(), 4000U);
+  EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
+}
+
+TEST_F(OverloadedMember, AWriteThatItsClientWouldRepeatKeepsItsWholeTime) {
+  flood = {.timeout = Duration::seconds(1), .traits = {.is_retried = true}};
+  run(5000, 30);
+  EXPECT_GT(proposals.waiting(), 1500U);
+}
+
+TEST_F(OverloadedMember, AnOrderedStreamKeepsItsOrderAfterManyCancellations) {
+  flood.traits.ordered_stream = 5;
+  send(flood, 1000);
+  run(200);
+  for (uint64_t token = 900; token < 950; ++token)
+    ASSERT_TRUE(proposals.withdraw({nullptr, token}, Proposals::Kind::kV3));
+  run(500, 30);
+  run(3000);
+  EXPECT_EQ(flood.applied.size(), 2450U);
+  EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
 }
 
 TEST_F(OverloadedMember, WritesWithLittleTimeDoNotFailABurstWithMore) {

@@ -135,7 +135,7 @@ TEST(RequestChecks, EachPairOfFailingChecksHasItsReleasedError) {
       {{kDisks, kOverload}, space},
       {{kQuota}, space},
       {{kQuota, kOverload}, space},
-      {{kOverload}, overload},
+      {{kOverload}, "later: " + overload},
   };
   for (const auto& [checks, error] : table)
     EXPECT_EQ(FailingChecks().put_that_fails(checks), error) << testing::PrintToString(checks);
