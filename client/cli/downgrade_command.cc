@@ -6,6 +6,7 @@
 #include <chrono>
 #include <string>
 #include <thread>
+#include <utility>
 
 #include "client/cli/command.h"
 #include "client/cli/options.h"
@@ -17,7 +18,7 @@ namespace {
 
 using etcdserverpb::DowngradeRequest;
 
-/// A member cuts its log within seconds of the request.
+/// A member cuts its log within seconds of the request. The time begins again while it decompresses its data.
 constexpr auto kReadyWithin = std::chrono::seconds(30);
 
 std::string versions_text() {
@@ -66,6 +67,9 @@ void print_downgrade_losses(Context& c, ClusterVersion from, ClusterVersion to) 
   if (falls_below(since::kQuotas) && from >= since::kSuspendedQuotas)
     c.err << "The quotas do not apply meanwhile. They return when the cluster has version 6.0 or later, "
              "after `downgrade cancel` or the next upgrade.\n";
+  if (falls_below(since::kCompressedBlobs))
+    c.err << "Each member writes its data again without compression. It needs about as much disk space as "
+             "the size in use.\n";
   if (falls_below(since::kMarkerFile))
     c.err << "Below version 8.0, member/snap/db is no file. A start script for etcd that tests for it takes "
              "each member for empty, and may restore a backup over its data.\n";
@@ -125,12 +129,24 @@ Outcome change(Context& c, DowngradeRequest::DowngradeAction action, const std::
 Outcome wait_until_ready(Context& c) {
   auto endpoints = c.members(true);
   if (!endpoints.is_ok()) return c.failed(endpoints.status());
-  const auto deadline = std::chrono::steady_clock::now() + kReadyWithin;
+  auto deadline = std::chrono::steady_clock::now() + kReadyWithin;
+  etcdserverpb::StatusRequest request;
+  request.set_with_condition(true);
   for (const std::string& endpoint : *endpoints) {
     const auto session = c.session_to(endpoint);
-    for (;;) {
-      const auto status = session->call(kStatus, etcdserverpb::StatusRequest());
+    for (uint64_t unread_bytes = 0;;) {
+      const auto status = session->call(kStatus, request);
       if (status.is_ok() && status->downgradeinfo().enabled()) break;
+      const auto condition = status.is_ok() ? status->condition() : etcdserverpb::MemberCondition();
+      if (const uint64_t missing_bytes = condition.decompression_missing_bytes(); missing_bytes != 0)
+        return {kExitError,
+                fmt::format("member {} needs {} MB more on its disk to store the data without compression",
+                            endpoint, missing_bytes / 1'000'000 + 1),
+                "Do not start the older release yet. Free or add space and repeat this command, or run "
+                "`rallypoint downgrade cancel`."};
+      if (status.is_ok() && std::exchange(unread_bytes, condition.decompression_unread_bytes()) !=
+                                condition.decompression_unread_bytes())
+        deadline = std::chrono::steady_clock::now() + kReadyWithin;
       if (std::chrono::steady_clock::now() > deadline)
         return {kExitError, "member " + endpoint + " is not ready for the older release yet",
                 "Start it with the current release until its metric rallypoint_cluster_version is the lower "

@@ -267,11 +267,12 @@ class StatusJudge {
     for (const std::string& error : status.errors())
       report_.member_errors.push_back(label + ": " + with_hex_member_id(error));
     const uint64_t applied = status.raftappliedindex();
+    const uint64_t disk_bytes = status.condition().disk_bytes();  // Older releases send only dbSize.
     cells.insert(
         cells.end(),
         {std::string(role), std::to_string(status.raftterm()), std::to_string(applied),
          is_of_cluster(server) ? std::to_string(newest_index_ - std::min(newest_index_, applied)) : "",
-         size_text(static_cast<uint64_t>(status.dbsize()))});
+         size_text(disk_bytes != 0 ? disk_bytes : static_cast<uint64_t>(status.dbsize()))});
     // In release 0.2.0, LIVE included the history.
     if (!has_table_of_0_2_)
       cells.push_back(server.view ? size_text(server.view->storage().live_bytes()) : "unknown");

@@ -132,8 +132,9 @@ std::string check_disk(Check& check) {
     const Report& report = member->report();
     if (report.disk_bytes() == 0) continue;
     least = std::min(least, report.disk_free_bytes());
-    // A snapshot that a member receives needs room as a file and as a second state.
-    const uint64_t needed = kDiskReserveBytes + 2 * report.db_bytes();
+    // A snapshot that a member receives needs room as a file and as a second state. A dump is not
+    // compressed.
+    const uint64_t needed = kDiskReserveBytes + 2 * std::max(report.db_bytes(), report.quota_used_bytes());
     if (report.disk_free_bytes() < needed)
       check.add(report.disk_free_bytes() < kDiskFreeMinBytes ? v1::Finding::ERROR : v1::Finding::WARNING,
                 *member,

@@ -95,8 +95,10 @@ void Applier::apply() {
   is_applying_ = true;
   Effects effects = execute(entries);
   // An older release cannot read a state from before the version was lowered.
-  if (machine.cluster_version() < version_before)
+  if (machine.cluster_version() < version_before) {
     observers_.log_compactor.discard_for_downgrade(replica_.applied());
+    if (replica_.callbacks.discard_snapshot) replica_.callbacks.discard_snapshot();
+  }
   // A new member gets the state instead of an entry that would crash it.
   if (effects.has_left_out) observers_.log_compactor.discard_soon(replica_.applied());
   replica_.core.step(raft::Applied{replica_.applied()});

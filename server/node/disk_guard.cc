@@ -125,6 +125,17 @@ void DiskGuard::tick() {
   if (full && replica_.is_established_leader()) raise_alarm(*full);
   if (replica_.is_established_leader()) hand_over_if_needed();
   reclaim_space();
+  report_decompression();
+}
+
+/// A member that was down during a downgrade has no caller to tell.
+void DiskGuard::report_decompression() {
+  const auto files = replica_.machine->files_to_decompress();
+  const bool waits = files && files->missing_room_bytes != 0;
+  if (std::exchange(does_decompression_wait_, waits) || !waits) return;
+  log_warning(advise_on_room(budget_, replica_.settings.data_dir,
+                             budget_.free_bytes + files->missing_room_bytes,
+                             "to store the data without compression for the older release"));
 }
 
 std::string DiskGuard::advice() const {

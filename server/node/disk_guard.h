@@ -91,6 +91,7 @@ class DiskGuard final : public DiskRoom {
   void raise_alarm(NodeId member);
   void hand_over_if_needed();
   void reclaim_space();
+  void report_decompression();
 
   Replica& replica_;
   Requests& requests_;
@@ -109,6 +110,7 @@ class DiskGuard final : public DiskRoom {
   std::optional<Wait> wait_;
   Instant next_alarm_at_;
   Instant next_hand_over_at_;
+  bool does_decompression_wait_ = false;
   std::optional<Reclaimed> reclaimed_;  ///< empty until the first defragmentation on a full disk
 };
 

@@ -319,8 +319,12 @@ void ViewPublisher::add_raft_state(ClusterView& view) const {
   view.difference = digests_.difference();
   view.downgrade_to.reset();
   if (const auto& downgrade = replica_.machine->downgrade()) view.downgrade_to = downgrade->to;
-  view.cluster_version = log_compactor_.delays_downgrade() ? replica_.settings.state.newest
-                                                           : replica_.machine->cluster_version();
+  const auto compressed = replica_.machine->files_to_decompress();
+  view.decompression_unread_bytes = compressed ? compressed->unread_bytes : 0;
+  view.decompression_missing_bytes = compressed ? compressed->missing_room_bytes : 0;
+  view.cluster_version = compressed || log_compactor_.delays_downgrade()
+                             ? replica_.settings.state.newest
+                             : replica_.machine->cluster_version();
 }
 
 void ViewPublisher::add_traffic(ClusterView& view) const {

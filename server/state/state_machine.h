@@ -109,6 +109,10 @@ class StateMachine {
     Index at;
   };
   [[nodiscard]] const std::optional<Downgrade>& downgrade() const { return downgrade_; }
+  /// Empty unless the engine has files that a release of the present version may be unable to read.
+  [[nodiscard]] std::optional<storage::CompressedFiles> files_to_decompress() const {
+    return version_ < since::kCompressedBlobs ? engine_->compressed_files() : std::nullopt;
+  }
   /// The highest version that all members know, voters and learners; k1 unless each has registered in this term.
   [[nodiscard]] ClusterVersion common_version(Term term) const;
   /// The newest version that the member knows, as far as it has said so.

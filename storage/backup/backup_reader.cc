@@ -189,6 +189,18 @@ class BackupReader {
   uint64_t keyspace_digest_ = 0;
 };
 
+/// The state's meta row tells an engine whether it may compress, but its bucket follows the keys. So it is
+/// also loaded first. The full read reports all damage.
+Status load_meta_row(const EtcdDatabase& database, RowLoader& loader) {
+  Status added;
+  (void)database.scan(etcd_schema::kOwnRows, [&](std::string_view, std::string_view block) {
+    const auto row = snapshot_format::take_row(block);
+    if (row && row->key == etcd_schema::kStateMetaRow) added = loader.add(row->key, row->value);
+    return Status(Code::kCancelled, "no other row has a lower key");
+  });
+  return added;
+}
+
 }  // namespace
 
 Status read_back_database(FileSystem& file_system, const std::string& path,
@@ -219,6 +231,7 @@ Result<BackupInfo> load_backup(FileSystem& file_system, const std::string& path,
   if (backup->head.format == BackupFormat::kSavedByEtcd)
     return Status::failed_precondition(path + " was saved by etcd, so it must be imported");
   RowLoader loader(engine);
+  if (backup->database) RALLY_RETURN_IF_ERROR(load_meta_row(*backup->database, loader));
   const auto add = [&](std::string_view key, std::string_view value) { return loader.add(key, value); };
   auto info = BackupReader(path, *backup, add, is_cancelled).read(file_system);
   if (info.is_ok()) RALLY_RETURN_IF_ERROR(loader.finish());

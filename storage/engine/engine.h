@@ -80,6 +80,12 @@ class EngineView {
   virtual Status scan(std::string_view from, std::string_view to, const Visitor& visit) const = 0;
 };
 
+/// How far an engine that has stopped compressing is with its older files.
+struct CompressedFiles {
+  uint64_t unread_bytes = 0;        ///< It reads each of them twice: to measure it, and to copy its values.
+  uint64_t missing_room_bytes = 0;  ///< It copies nothing until its disk has so much more.
+};
+
 class Engine : public EngineView {
  public:
   /// Applies the batch atomically. Visible at once; durable after the flush that covers it.
@@ -94,7 +100,7 @@ class Engine : public EngineView {
   virtual Result<std::optional<std::string>> get_persisted(std::string_view key) const = 0;
 
   // These two take long. Another thread may run one of them while the writer goes on.
-  /// Gives the space of all deleted and replaced rows back. Waits for older views, which may still read these rows.
+  /// Gives the space of all deleted and replaced rows back, and compresses older files. Waits for older views, which may still read these rows.
   /// Cancelled: `is_cancelled`, which is asked often, has returned true. ResourceExhausted: the disk has no room for the work.
   virtual Status defragment(const std::function<bool()>& /*is_cancelled*/) { return Status::ok(); }
   /// Verifies the checksums of what a scan does not read from the disk: indexes, replaced rows, cached blocks. `goes_on` gets
@@ -116,6 +122,8 @@ class Engine : public EngineView {
   [[nodiscard]] virtual uint64_t bytes_used() const { return 0; }
   /// The part of it that the disk has yet to take.
   [[nodiscard]] virtual uint64_t unflushed_bytes() const { return 0; }
+  /// Empty if no file is compressed, and none is being written. Any thread may call it.
+  [[nodiscard]] virtual std::optional<CompressedFiles> compressed_files() const { return std::nullopt; }
 };
 
 /// Opens the engine in a directory, or makes an empty one there: RocksDB's in the product, one in memory in a simulator.

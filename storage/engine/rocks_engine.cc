@@ -20,6 +20,7 @@
 #include "raft/base/crc32c.h"
 #include "raft/base/file_modes.h"
 #include "raft/base/yield.h"
+#include "storage/engine/rocks_compression.h"
 #include "storage/engine/rocks_errors.h"
 #include "storage/engine/rocks_file_guard.h"
 #include "storage/engine/rocks_open.h"
@@ -45,7 +46,7 @@ constexpr size_t kOversizedBatchFactor = 4;
 constexpr std::chrono::milliseconds kEnginePoll{5};
 /// It compacts so much at a time that the free space would hold this many copies.
 constexpr uint64_t kPiecesPerFreeSpace = 8;
-/// It copies the large values only if more than one part in so many of their files is unused.
+/// It copies the large values only if more than one part in so many of their files is unused, or to compress them.
 constexpr uint64_t kUnusedBlobShare = 50;
 /// After so many passes over a part of them, it leaves the rest.
 constexpr int kBlobPassesMax = 64;
@@ -130,6 +131,7 @@ RocksEngine::~RocksEngine() = default;
 
 Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& directory,
                                                        const RocksOptions& options) {
+  RALLY_RETURN_IF_ERROR(check_rocks_codec());
   RALLY_RETURN_IF_ERROR(check_rocks_version(directory));
   std::unique_ptr<RocksEngine> engine(new RocksEngine(directory, options));
   rocksdb::Options rocks = make_options(directory, options, *engine->guard_);
@@ -137,7 +139,14 @@ Result<std::unique_ptr<RocksEngine>> RocksEngine::open(const std::string& direct
   rocks.listeners.push_back(flushes);
   RALLY_RETURN_IF_ERROR(from_rocks(open_rocks(rocks, directory, RocksAccess::kWrite, engine->db_), directory));
   engine->guard_->on_opened(*engine->db_);
-  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_, *engine->guard_, *flushes);
+  bool compresses = false;
+  if (const auto& rule = options.compression) {
+    const auto row = engine->get(rule->key);
+    if (!row.is_ok()) return row.status();
+    compresses = row->has_value() && rule->allows(**row);
+  }
+  engine->compression_ = std::make_unique<RocksCompression>(*engine->db_, compresses);
+  engine->reclaimer_ = std::make_unique<RocksReclaimer>(*engine->db_, *engine->guard_, *engine->compression_, *flushes);
   return engine;
 }
 
@@ -198,11 +207,14 @@ Status RocksEngine::write(const WriteBatch& batch) {
   size_t bytes = 16;
   for (const auto& operation : batch.operations()) bytes += operation.key.size() + operation.content().size() + 8;
   rocksdb::WriteBatch rocks(bytes);
+  const std::optional<CompressionRule>& rule = options_.compression;
+  std::optional<bool> compresses;
   for (const auto& operation : batch.operations()) {
     yield_point();
     switch (operation.kind) {
       case WriteBatch::Operation::Kind::kPut:
         rocks.Put(operation.key, operation.content());
+        if (rule && operation.key == rule->key) compresses = rule->allows(operation.content());
         break;
       case WriteBatch::Operation::Kind::kErase:
         rocks.Delete(operation.key);
@@ -220,6 +232,7 @@ Status RocksEngine::write(const WriteBatch& batch) {
   }
   RALLY_RETURN_IF_ERROR(write_rows(rocks));
   guard_->on_written(bytes);
+  if (compresses) compression_->set(*compresses);
   // RocksDB would begin the flush only at the next write, and the disk may have lost the room for it by then.
   return bytes > kOversizedBatchFactor * options_.memtable_bytes ? start_flush() : Status::ok();
 }
@@ -272,16 +285,18 @@ Status RocksEngine::defragment(const std::function<bool()>& is_cancelled) {
   const auto paused = reclaimer_->pause();
   // Only this pass shows which large values are unused. It removes the files that hold no others.
   RALLY_RETURN_IF_ERROR(compact_all(/*moved_share=*/0, is_cancelled));
-  for (int pass = 0; pass < kBlobPassesMax; ++pass) {
+  // Copies that are no longer compressed take more space than they free. The reclaimer makes them when there is room.
+  const auto must_end = [&] { return is_cancelled() || compression_->is_decompressing(); };
+  for (int pass = 0; pass < kBlobPassesMax && !compression_->is_decompressing(); ++pass) {
     uint64_t all = 0, unused = 0;
     db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
     db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
-    if (unused <= all / kUnusedBlobShare) break;
+    if (unused <= all / kUnusedBlobShare && !compression_->can_compress_more()) break;
     // If the disk has no room for a copy of all large values, each pass moves only those in the oldest files.
     const DiskBudget budget = guard_->budget();
     const uint64_t room = std::max(budget.room(DiskUse::kDeferrable) / 4 * 3, budget.room(DiskUse::kEssential) / 3);
     const bool fits = all - unused <= room;
-    RALLY_RETURN_IF_ERROR(compact_all(fits ? 1 : static_cast<double>(room) / static_cast<double>(all), is_cancelled));
+    RALLY_RETURN_IF_ERROR(compact_all(fits ? 1 : static_cast<double>(room) / static_cast<double>(all), must_end));
     if (fits) break;
   }
   RALLY_RETURN_IF_ERROR(wait_for_views(is_cancelled));  // A scan keeps the files with which it began.
@@ -350,14 +365,19 @@ uint64_t RocksEngine::bytes_used() const {
 
 uint64_t RocksEngine::unflushed_bytes() const { return guard_->unflushed_bytes(); }
 
+std::optional<CompressedFiles> RocksEngine::compressed_files() const {
+  return compression_ != nullptr ? compression_->compressed_files() : CompressedFiles();
+}
+
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory) {
   return rocks_engine_opener(RocksOptions().block_cache_bytes)(directory);
 }
 
-std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes, size_t memtable_bytes_max) {
-  return [cache_bytes, memtable_bytes_max](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
+EngineOpener rocks_engine_opener(size_t cache_bytes, size_t memtable_bytes_max, const std::optional<CompressionRule>& compression) {
+  return [cache_bytes, memtable_bytes_max, compression](const std::string& directory) -> Result<std::shared_ptr<Engine>> {
     const size_t memtable_bytes = std::min<uint64_t>(memtable_bytes_max, DiskBudget::of(directory).table_bytes_max());
-    auto engine = RocksEngine::open(directory, {.memtable_bytes = memtable_bytes, .block_cache_bytes = cache_bytes, .history_prefix = kHistoryPrefix});
+    auto engine = RocksEngine::open(directory, {.memtable_bytes = memtable_bytes, .block_cache_bytes = cache_bytes, .history_prefix = kHistoryPrefix,
+                                                .compression = compression});
     if (!engine.is_ok()) return engine.status();
     return std::shared_ptr<Engine>(std::move(*engine));
   };

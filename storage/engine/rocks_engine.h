@@ -25,8 +25,15 @@ class WriteBatch;
 
 namespace rallypoint::storage {
 
+class RocksCompression;
 class RocksFileGuard;
 class RocksReclaimer;
+
+/// Large values are compressed while one row exists and allows it (rocks_compression.h). That row is only ever replaced.
+struct CompressionRule {
+  std::string key;
+  std::function<bool(std::string_view value)> allows;
+};
 
 struct RocksOptions {
   /// Rows gathered in memory before a flush starts by itself. Bytes; default 8 MiB. Up to three exist. More: fewer
@@ -38,12 +45,13 @@ struct RocksOptions {
   std::optional<char> history_prefix = std::nullopt;
   /// Tests replace the measurement of the disk. Several threads call it.
   std::function<DiskBudget()> measure_disk = nullptr;
+  std::optional<CompressionRule> compression = std::nullopt;
 };
 
 class RocksEngine final : public Engine {
  public:
   /// Opens the database in `directory`, or makes an empty one there. DataLoss: tables or manifest are
-  /// damaged. FailedPrecondition: only a newer RocksDB can read them (rocks_version.h).
+  /// damaged. FailedPrecondition: only a newer RocksDB can read them (rocks_version.h), or this one has no LZ4.
   static Result<std::unique_ptr<RocksEngine>> open(const std::string& directory,
                                                    const RocksOptions& options = {});
   /// Opens it without changing it, with little memory and few file descriptors.
@@ -66,6 +74,7 @@ class RocksEngine final : public Engine {
   void forget_damage() override;
   [[nodiscard]] uint64_t bytes_used() const override;
   [[nodiscard]] uint64_t unflushed_bytes() const override;
+  [[nodiscard]] std::optional<CompressedFiles> compressed_files() const override;
   /// Tests call it instead of waiting for the thread that frees the space of deleted rows (rocks_reclaimer.h).
   void reclaim();
 
@@ -86,17 +95,19 @@ class RocksEngine final : public Engine {
   RocksOptions options_;
   std::unique_ptr<RocksFileGuard> guard_;
   std::unique_ptr<rocksdb::DB> db_;
-  std::unique_ptr<RocksReclaimer> reclaimer_;  ///< A read-only engine has none.
+  // A read-only engine has neither.
+  std::unique_ptr<RocksCompression> compression_;
+  std::unique_ptr<RocksReclaimer> reclaimer_;
   mutable std::atomic<bool> is_damage_seen_{false};
   mutable std::mutex views_mutex_;
   mutable uint64_t next_view_ = 0;
   mutable std::set<uint64_t> open_views_;
 };
 
-/// As an EngineOpener.
+/// As an EngineOpener, without compression.
 Result<std::shared_ptr<Engine>> open_rocks_engine(const std::string& directory);
 /// The same with a block cache and memtables of these sizes. A small disk gets smaller memtables.
-std::function<Result<std::shared_ptr<Engine>>(const std::string&)> rocks_engine_opener(size_t cache_bytes,
-                                                                                       size_t memtable_bytes_max = RocksOptions().memtable_bytes);
+EngineOpener rocks_engine_opener(size_t cache_bytes, size_t memtable_bytes_max = RocksOptions().memtable_bytes,
+                                 const std::optional<CompressionRule>& compression = std::nullopt);
 
 }  // namespace rallypoint::storage

@@ -92,8 +92,9 @@ double unused_share(const rocksdb::BlobMetaData& file) {
 
 }  // namespace
 
-RocksReclaimer::RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard, const RocksFlushTimer& flushes)
-    : db_(db), guard_(guard), flushes_(flushes), thread_([this] { run(); }) {}
+RocksReclaimer::RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard, RocksCompression& compression,
+                               const RocksFlushTimer& flushes)
+    : db_(db), guard_(guard), compression_(compression), flushes_(flushes), thread_([this] { run(); }) {}
 
 RocksReclaimer::~RocksReclaimer() {
   {
@@ -130,7 +131,10 @@ void RocksReclaimer::run() {
     lock.unlock();
     pause_compactions_without_room();
     flush_if_due(early_flush);
-    if (std::unique_lock steps(step_mutex_, std::try_to_lock); steps) take_steps();
+    if (std::unique_lock steps(step_mutex_, std::try_to_lock); steps) {
+      take_steps();
+      decompress();
+    }
     lock.lock();
   }
 }
@@ -198,6 +202,7 @@ void RocksReclaimer::pause_compactions_without_room() {
 void RocksReclaimer::reclaim() {
   const std::lock_guard lock(step_mutex_);
   take_steps();
+  decompress();
 }
 
 void RocksReclaimer::take_steps() {
@@ -223,7 +228,27 @@ RocksReclaimer::Step RocksReclaimer::step() {
   if (files.levels[0].files.size() >= kLevel0TablesMax) return Step::kPostponed;
   // A value that is about to be deleted must not be copied.
   const Step merged = merge_deletions(files);
-  return merged == Step::kNotNeeded ? empty_blob_files(files) : merged;
+  if (merged != Step::kNotNeeded) return merged;
+  std::erase_if(emptied_, [&](uint64_t number) {
+    return !std::ranges::binary_search(files.blob_files, number, {},
+                                       &rocksdb::BlobMetaData::blob_file_number);
+  });
+  return empty_blob_files(files, choose_blob_files(files));
+}
+
+/// It takes space instead of freeing it, so it leaves the reserve alone. One step per poll leaves the disk
+/// time for the log.
+void RocksReclaimer::decompress() {
+  if (polls_until_decompression_ > 0 && --polls_until_decompression_ > 0) return;
+  if (!compression_.is_decompressing()) return;
+  const std::set<uint64_t> chosen =
+      compression_.choose_files(kCopiedBytesMax, guard_.budget().room(DiskUse::kDeferrable));
+  rocksdb::ColumnFamilyMetaData files;
+  db_.GetColumnFamilyMetaData(&files);
+  if (files.levels[0].files.size() >= kLevel0TablesMax) return;
+  const Step result = empty_blob_files(files, chosen);
+  if (result == Step::kDone) compression_.on_emptied(chosen);
+  if (result == Step::kFailed) polls_until_decompression_ = kPausedPollsMin;
 }
 
 RocksReclaimer::Step RocksReclaimer::result_of(const rocksdb::Status& compaction) {
@@ -265,7 +290,7 @@ std::set<uint64_t> RocksReclaimer::choose_blob_files(const rocksdb::ColumnFamily
     if (emptied_.contains(file.blob_file_number)) continue;
     unused += file.garbage_blob_bytes;
     all += file.total_blob_bytes;
-    if (unused_share(file) >= kEmptiedShareMin) candidates.push_back(&file);
+    if (unused_share(file) >= kEmptiedShareMin && !compression_.would_grow(file)) candidates.push_back(&file);
   }
   const auto exceeds = [&](double share) {
     return static_cast<double>(unused) > share * static_cast<double>(all);
@@ -287,12 +312,8 @@ std::set<uint64_t> RocksReclaimer::choose_blob_files(const rocksdb::ColumnFamily
   return chosen;
 }
 
-RocksReclaimer::Step RocksReclaimer::empty_blob_files(const rocksdb::ColumnFamilyMetaData& files) {
-  std::erase_if(emptied_, [&](uint64_t number) {
-    return !std::ranges::binary_search(files.blob_files, number, {},
-                                       &rocksdb::BlobMetaData::blob_file_number);
-  });
-  std::set<uint64_t> chosen = choose_blob_files(files);
+RocksReclaimer::Step RocksReclaimer::empty_blob_files(const rocksdb::ColumnFamilyMetaData& files,
+                                                      const std::set<uint64_t>& chosen) {
   if (chosen.empty()) return Step::kNotNeeded;
   rocksdb::TablePropertiesCollection properties;
   if (!db_.GetPropertiesOfAllTables(&properties).ok()) return Step::kFailed;
@@ -313,7 +334,7 @@ RocksReclaimer::Step RocksReclaimer::empty_blob_files(const rocksdb::ColumnFamil
       if (result != Step::kDone) return result;
     }
   }
-  if (knows_all_runs) emptied_.merge(chosen);
+  if (knows_all_runs) emptied_.insert(chosen.begin(), chosen.end());
   return Step::kDone;
 }
 

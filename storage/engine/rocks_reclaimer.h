@@ -8,6 +8,8 @@
 //    does RocksDB know which large values are unused, and delete the blob files that have no others.
 // 3. It empties the blob files with the largest unused share (rocks_blob_runs.h).
 //
+// After a downgrade, it empties all compressed blob files in the same way (rocks_compression.h).
+//
 // It has a thread of its own, so that the compactions of level 0 copy no large values and stay short.
 // Between its steps, that thread also makes the early flushes (early_flush.h).
 // RocksEngine owns it. If a compaction meets damage, RocksDB fails all later writes.
@@ -22,6 +24,7 @@
 #include <string>
 #include <thread>
 
+#include "storage/engine/rocks_compression.h"
 #include "storage/engine/rocks_file_guard.h"
 #include "storage/engine/rocks_flush_timer.h"
 
@@ -30,7 +33,8 @@ namespace rallypoint::storage {
 class RocksReclaimer {
  public:
   /// `flushes` must be a listener of the database, which keeps it alive.
-  RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard, const RocksFlushTimer& flushes);
+  RocksReclaimer(rocksdb::DB& db, RocksFileGuard& guard, RocksCompression& compression,
+                 const RocksFlushTimer& flushes);
   /// Ends all background work of the database, which can only be closed afterwards.
   ~RocksReclaimer();
   RocksReclaimer(const RocksReclaimer&) = delete;
@@ -55,7 +59,9 @@ class RocksReclaimer {
   Step step();
   void flush_deletions();
   Step merge_deletions(const rocksdb::ColumnFamilyMetaData& files);
-  Step empty_blob_files(const rocksdb::ColumnFamilyMetaData& files);
+  /// Requires step_mutex_.
+  void decompress();
+  Step empty_blob_files(const rocksdb::ColumnFamilyMetaData& files, const std::set<uint64_t>& chosen);
   [[nodiscard]] std::set<uint64_t> choose_blob_files(const rocksdb::ColumnFamilyMetaData& files) const;
   [[nodiscard]] uint64_t property(const std::string& name) const;
   /// What a step may write.
@@ -63,14 +69,16 @@ class RocksReclaimer {
 
   rocksdb::DB& db_;
   RocksFileGuard& guard_;
+  RocksCompression& compression_;
   const RocksFlushTimer& flushes_;
   /// The polls since RocksDB's own compactions were paused, or 0. Only the thread uses it.
   unsigned paused_polls_ = 0;
 
-  std::mutex step_mutex_;         ///< Guards the next four.
+  std::mutex step_mutex_;         ///< Guards the next five.
   uint64_t settled_version_ = 0;  ///< RocksDB's number for the last files that allowed no step.
   uint64_t settled_room_bytes_ = 0;
   uint64_t unflushed_deletions_ = 0;
+  unsigned polls_until_decompression_ = 0;  ///< after one has failed
   /// Files that were emptied and still exist, because a view reads replaced values in them.
   std::set<uint64_t> emptied_;
 

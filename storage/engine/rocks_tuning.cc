@@ -122,7 +122,7 @@ class HistoryHint final : public rocksdb::SliceTransform {
 };
 
 /// Members send each other their files, and a directory may go to a build with another version of RocksDB. So
-/// no default decides the format, and 7.8 reads it. See also rocks_manifest.h.
+/// no default decides the format, and 7.8 reads it. See also rocks_manifest.h and rocks_compression.h.
 void pin_file_format(rocksdb::Options& rocks, rocksdb::BlockBasedTableOptions& table) {
   rocks.compression = rocks.bottommost_compression = rocks.blob_compression_type = rocksdb::kNoCompression;
   table.format_version = 5;

@@ -37,7 +37,8 @@ def encode(text: str) -> str:
 
 
 def value_of(key: str, size: int) -> str:
-    return (hashlib.sha256(key.encode()).hexdigest() * (size // 64 + 1))[:size]
+    """It does not compress, because the stages need files of a certain size."""
+    return hashlib.shake_128(key.encode()).hexdigest(size // 2 + 1)[:size]
 
 
 def peer_url(name: str) -> str:

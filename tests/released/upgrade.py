@@ -6,7 +6,8 @@
 Three members of the old release serve writers. Each is stopped and started as the new release, while the others go on. Then
 one comes back as the old release by mistake, which the cluster refuses. Then the cluster is downgraded and each member is
 started as the old release again. In every stage, members of both releases compare their states at least once. At the end no
-acknowledged write may be lost or applied twice, and no member may have stopped by itself.
+acknowledged write may be lost or applied twice, and no member may have stopped by itself. Large values are compressed
+while the cluster has the new version, and at no other time.
 """
 
 import argparse
@@ -20,6 +21,7 @@ from collections.abc import Callable
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(REPOSITORY / "tests" / "support"), str(REPOSITORY / "client" / "python")]
+from blob_files import blob_bytes, compressed_files, document
 from cluster import ETCD, UNKNOWN_OUTCOME, Cluster, Node, find_binary, find_c_library, wait_for
 from load import AppendWriter, CounterWriter, KeyWriter, check_counter, check_queue
 from rally import call, decode, store
@@ -29,6 +31,7 @@ from v3 import V3, V3Error
 COMPARE_SECONDS = 12.0  # members compare their states every 10 s
 MARKER_VERSION = 7  # from this cluster version on, an import marks the directory by itself
 MARKER_FILE_VERSION = 8  # from this one on, the marker is a file
+COMPRESSION_VERSION = 8  # from this one on, blob files are compressed
 
 
 class V3Writer(threading.Thread):
@@ -118,6 +121,28 @@ class Upgrade:
         self.job = ScriptedJob(cluster.leader(), "train", workers=2, min_nodes=2, straggler_steps=10)
         self.job.meet("a", "b")
         self.appended = b""
+        self.documents: dict[str, str] = {}
+
+    def use_documents(self) -> None:
+        """Reads all large values from each member, and adds some."""
+        for node in self.cluster.nodes:
+            for key, text in self.documents.items():
+                assert V3(node).get(key, timeout=30) == text, f"{node} has another {key}"
+        for number in range(len(self.documents), len(self.documents) + 20):
+            self.documents[f"document/{number}"] = document(number, 50_000)
+            V3(self.cluster.leader()).put(f"document/{number}", self.documents[f"document/{number}"])
+
+    def expect_compression(self) -> None:
+        """A defragmentation also compresses what the old release has written."""
+        for node in self.cluster.nodes:
+            V3(node).post("/maintenance/defragment", timeout=60)
+            assert compressed_files(node.data_dir), f"{node} has compressed nothing"
+            assert blob_bytes(node) < sum(map(len, self.documents.values())) / 2, f"{node} has large files"
+
+    def expect_no_compression(self) -> None:
+        """Most builds of the old release would read such files, so only their headers show a mistake."""
+        for node in self.cluster.nodes:
+            wait_for(f"plain files on {node}", lambda node=node: not compressed_files(node.data_dir), 5)
 
     def use_stores(self) -> None:
         """A long appended value and many leftovers have other rows from cluster version 7 on."""
@@ -161,11 +186,14 @@ class Upgrade:
         """Waits until members have compared their states, and checks that all of them go on."""
         self.run_job()
         self.use_stores()
+        self.use_documents()
         time.sleep(COMPARE_SECONDS)
         for node in self.cluster.nodes:
             assert node.alive(), f"{node} has stopped:\n{node.log_tail()}"
             alarms = V3(node).alarms()
             assert not alarms, f"{node}: {alarms}"
+        if cluster_version(self.cluster.leader()) < COMPRESSION_VERSION:
+            self.expect_no_compression()
 
     def wait_for_version(self, version: int) -> None:
         for node in self.cluster.nodes:
@@ -188,6 +216,8 @@ class Upgrade:
         subprocess.run(
             [self.new, "downgrade", "enable", f"{version}.0", "--endpoints", endpoints], check=True, timeout=60
         )
+        if version < COMPRESSION_VERSION:
+            self.expect_no_compression()
         self.wait_for_version(version)
 
 
@@ -252,6 +282,9 @@ def main() -> None:
         upgrade.wait_for_version(new_version)
         stage(f"all members are of the new release, cluster version {new_version}")
         upgrade.compare_states()
+        if new_version >= COMPRESSION_VERSION:
+            upgrade.expect_compression()
+            stage("all members have compressed their large values")
         if new_version > old_version:
             upgrade.refuse_old_member()
             stage("a member of the old release was refused")

@@ -273,6 +273,7 @@ struct ClusterView {
   /// That of the data of this member. After a downgrade the lower one only when an older release could open them.
   ClusterVersion cluster_version = ClusterVersion::k1;
   std::optional<ClusterVersion> downgrade_to;  ///< see StateMachine::Downgrade; done when cluster_version is that
+  uint64_t decompression_unread_bytes = 0, decompression_missing_bytes = 0;  ///< see storage::CompressedFiles
   int64_t start_unix_ns = 0;         ///< wall time of the process's start, for display
   int64_t leader_start_unix_ns = 0;  ///< wall time at which the leader was first seen, for display
   uint64_t requests = 0;             ///< of all protocols, that have reached the node loop

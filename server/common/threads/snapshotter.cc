@@ -120,6 +120,10 @@ void Snapshotter::read(const raft::SnapshotRead& request) {
   jobs_.post([this, request] { do_read(request); });
 }
 
+void Snapshotter::discard() {
+  jobs_.post([this] { remove_outgoing(); });
+}
+
 /// A snapshot that has been damaged on this disk would be refused at every try.
 void Snapshotter::begin_sending(NodeId follower) {
   const bool is_first = sending_.empty();

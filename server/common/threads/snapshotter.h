@@ -111,6 +111,8 @@ class Snapshotter {
   void make(std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta,
             const SnapshotOrder& order = {});
   void read(const raft::SnapshotRead& request);
+  /// Deletes the snapshot for followers, also one that is still being made.
+  void discard();
   /// kStart gives the first part, after dumping `engine` if the job is the first of its dump; kNext gives the
   /// next one. Every kStart needs a kEnd. The last one of a dump deletes it.
   void serve(const SnapshotJob& job, std::shared_ptr<storage::Engine> engine, const raft::SnapshotMeta& meta);

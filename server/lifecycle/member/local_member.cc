@@ -131,6 +131,7 @@ void LocalMember::connect_storage(NodeCallbacks& callbacks) {
 
   callbacks.make_snapshot = std::bind_front(&Snapshotter::make, &snapshotter_);
   callbacks.read_snapshot = std::bind_front(&Snapshotter::read, &snapshotter_);
+  callbacks.discard_snapshot = std::bind_front(&Snapshotter::discard, &snapshotter_);
   callbacks.save_snapshot = std::bind_front(&Snapshotter::serve, &snapshotter_);
   callbacks.retire_state = [this, &executor](std::unique_ptr<StateMachine> machine) {
     // The snapshotter must hold the last reference, because it removes the directory after closing the state.

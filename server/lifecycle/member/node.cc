@@ -11,6 +11,7 @@
 #include "raft/base/descriptor_shares.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/quarantine.h"
+#include "server/lifecycle/directory/state_engine.h"
 #include "server/lifecycle/founding/etcd_choice.h"
 #include "server/lifecycle/recovery/restore_check.h"
 #include "server/state/limit_list.h"
@@ -137,7 +138,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   if (const auto& step = crash_guard_->last_crash()) progress_at_start_.set_last_crash(step->text());
   for (const auto& [step, command] : crash_guard_->left_out()) progress_at_start_.add_left_out(step.text());
 
-  const storage::EngineKind rocks{storage::rocks_engine_opener(memory->plan.block_cache_bytes, memory->plan.memtable_bytes),
+  const storage::EngineKind rocks{state_engine_opener(memory->plan.block_cache_bytes, memory->plan.memtable_bytes),
                                   storage::RocksEngine::open_read_only, storage::rocks_files_format()};
   member_ = std::make_unique<LocalMember>(settings_from(options, surroundings_.wanted_size, timer_.get()), std::move(bootstrapped),
                                           MemberEnvironment{clock_, file_system, rocks, network(), executor(), reports(file_system)});

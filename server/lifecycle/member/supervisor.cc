@@ -12,11 +12,11 @@
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/embedded.h"
 #include "server/coordination/cluster_info.h"
+#include "server/lifecycle/directory/state_engine.h"
 #include "server/lifecycle/founding/peer_questions.h"
 #include "server/lifecycle/member/disk_watcher.h"
 #include "server/lifecycle/recovery/backup_finder.h"
 #include "server/lifecycle/recovery/restore.h"
-#include "storage/engine/rocks_engine.h"
 #include "storage/fs/disk_budget.h"
 
 namespace rallypoint::server {
@@ -28,7 +28,7 @@ constexpr Duration kSizeFilePeriod = Duration::millis(250);
 Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std::string join_secret) {
   MemoryPlan plan{options.memory_bytes};
   if (is_embedded(options)) plan.memtable_bytes = kEmbeddedFileBytes;
-  Storage kept{storage::rocks_engine_opener(plan.block_cache_bytes, plan.memtable_bytes)};
+  Storage kept{state_engine_opener(plan.block_cache_bytes, plan.memtable_bytes)};
   kept.state.v3.keyspace.cache_bytes_max = plan.row_cache_bytes;
   if (is_embedded(options)) kept.log.segment_bytes = kEmbeddedFileBytes;
   kept.log.segment_bytes =

@@ -8,10 +8,10 @@
 #include "server/lifecycle/directory/crash_guard.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/quarantine.h"
+#include "server/lifecycle/directory/state_engine.h"
 #include "server/lifecycle/recovery/refounding.h"
 #include "server/node/requests/readiness.h"
 #include "server/state/state_check.h"
-#include "storage/engine/rocks_engine.h"
 
 namespace rallypoint::server {
 namespace {
@@ -47,7 +47,7 @@ Result<storage::SnapshotInfo> dump_stopped_member(storage::FileSystem& fs, const
 
   const auto guard = CrashGuard::open(fs, work_dir);
   if (!guard.is_ok()) return guard.status();
-  auto opened = open_member(fs, work_dir, member->identity, {storage::open_rocks_engine});
+  auto opened = open_member(fs, work_dir, member->identity, {state_engine_opener()});
   if (!opened.is_ok()) return opened.status();
   const Bootstrapped& copy = *opened;
   StateMachine& machine = *copy.machine;

@@ -4,7 +4,7 @@
 #include <filesystem>
 
 #include "server/lifecycle/directory/crash_guard.h"
-#include "storage/engine/rocks_engine.h"
+#include "server/lifecycle/directory/state_engine.h"
 #include "storage/fs/disk_budget.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -47,7 +47,7 @@ Status look_in_mirror(const std::string& data_dir, const std::string& mirror,
   if ((*file)->has_restored()) {  // It has rows, but no log yet.
     const auto directory = storage::StateDirectory::open(fs, mirror + "/state");
     if (!directory.is_ok()) return directory.status();
-    auto engine = storage::open_rocks_engine(directory->current().path);
+    auto engine = state_engine_opener()(directory->current().path);
     if (!engine.is_ok()) return engine.status();
     auto machine = StateMachine::open(std::move(*engine), {});
     if (!machine.is_ok()) return machine.status();
@@ -56,7 +56,7 @@ Status look_in_mirror(const std::string& data_dir, const std::string& mirror,
   }
   const auto guard = CrashGuard::open(fs, mirror);
   if (!guard.is_ok()) return guard.status();
-  auto member = open_member(fs, mirror, identity_of(**file), {storage::open_rocks_engine});
+  auto member = open_member(fs, mirror, identity_of(**file), {state_engine_opener()});
   if (!member.is_ok()) return member.status();
   member->machine->set_guard(guard->get());
   return look(*member);

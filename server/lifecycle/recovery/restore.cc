@@ -23,13 +23,13 @@
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/recovery/member_dump.h"
 #include "server/lifecycle/directory/quarantine.h"
+#include "server/lifecycle/directory/state_engine.h"
 #include "server/lifecycle/recovery/refounding.h"
 #include "server/state/rows.h"
 #include "server/state/state_check.h"
 #include "server/common/system/checked_file.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup_input.h"
-#include "storage/engine/rocks_engine.h"
 #include "storage/mvcc/row.h"
 #include "storage/snapshot/snapshot_file.h"
 #include "storage/snapshot/state_directory.h"
@@ -179,7 +179,7 @@ Result<Restored> load_source(const Options& options, storage::FileSystem& fs, co
   auto path = state->prepare(point);
   if (!path.is_ok()) return path.status();
   {
-    auto opened = storage::open_rocks_engine(*path);
+    auto opened = state_engine_opener()(*path);
     if (!opened.is_ok()) return opened.status();
     const std::shared_ptr<storage::Engine> engine = std::move(*opened);
     auto loaded = source->load(*engine);

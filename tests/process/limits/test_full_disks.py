@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
+from blob_files import compressed_files, document, noise
 from cluster import Cluster, MakeCluster, Node, wait_for
 from command_line import Cli
 from own_agents import OwnAgent
@@ -18,7 +19,7 @@ from v3 import V3, V3Error, encode
 
 MIB = 1 << 20
 SPARE_FILE_BYTES = 8 * MIB
-LARGE = "x" * 500_000
+LARGE = noise(500_000)
 
 
 def is_written(node: Node, key: str) -> bool:
@@ -142,7 +143,7 @@ def test_growth_is_refused_and_deleting_frees_the_disks(disks: Disks) -> None:
 
 @pytest.mark.slow
 def test_a_delete_that_would_fill_the_disks_is_made_in_parts(disks: Disks) -> None:
-    first, prefix = disks.nodes[0], "k" * 1000
+    first, prefix = disks.nodes[0], noise(1000)
     for batch in range(150):
         puts = [{"requestPut": {"key": encode(f"{prefix}/{batch % 5}/{batch}-{key}")}} for key in range(100)]
         V3(first).post("/kv/txn", {"success": puts}, timeout=60)
@@ -265,12 +266,12 @@ def test_a_member_that_has_no_room_to_start_waits(disks: Disks) -> None:
 @pytest.mark.slow
 def test_a_lease_without_room_ends_late_and_holds_up_no_other(disks: Disks) -> None:
     first = V3(disks.nodes[0])
-    large, small = 1, 2
+    large, small, padding = 1, 2, noise(1000)
     for lease in (large, small):
         first.grant(15, lease)
     first.put("lock", "held", small)
     for batch in range(80):
-        puts = [{"requestPut": {"key": encode(f"{batch}-{key}".ljust(1000)), "lease": large}} for key in range(100)]
+        puts = [{"requestPut": {"key": encode(f"{batch}-{key}{padding}"), "lease": large}} for key in range(100)]
         first.post("/kv/txn", {"success": puts}, timeout=60)
         first.keep_alive(large)
         first.keep_alive(small)
@@ -281,10 +282,10 @@ def test_a_lease_without_room_ends_late_and_holds_up_no_other(disks: Disks) -> N
         first.revoke(large)
     wait_for("the end of the lock", lambda: first.get("lock") is None, 60)
     wait_for("the advice", lambda: "end late" in "".join(disks.cli("status")[1:]), 30)
-    assert first.get("0-0".ljust(1000)) is not None
+    assert first.get(f"0-0{padding}") is not None
     for node in disks.nodes:
         disks.mount(node, "remount,size=200m")
-    wait_for("the end of the lease", lambda: first.get("0-0".ljust(1000)) is None, 30)
+    wait_for("the end of the lease", lambda: first.get(f"0-0{padding}") is None, 30)
     disks.wait_until_writable()
 
 
@@ -306,6 +307,32 @@ def test_a_follower_without_room_for_a_snapshot_waits(disks: Disks) -> None:
     disks.path(follower, "other").unlink()
     follower.wait_healthy()
     assert [V3(follower).get(key) for key in ("old", "k/27")] == ["v", LARGE]
+
+
+@pytest.mark.slow
+def test_a_downgrade_waits_for_room_to_decompress(disks: Disks) -> None:
+    small = disks.nodes[0]
+    values = {f"k/{number}": document(number, 500_000) for number in range(60)}
+    for key, text in values.items():
+        V3(small).put(key, text)
+    for node in disks.nodes:
+        disks.mount(node, "remount,size=200m")
+        V3(node).post("/maintenance/defragment", timeout=60)
+    small.pause()
+    disks.fill(small, left=42 * MIB)
+    small.resume()
+    code, out, errors = disks.cli("downgrade", "enable", "0.4.0")
+    assert code != 0 and "Every member" not in out and "MB more on its disk" in errors, errors
+    small.wait_logged("without compression for the older release")
+    small.kill()
+    disks.start(small)
+    disks.wait_until_writable()
+    assert compressed_files(disks.path(small)) and not V3(small).status()["downgradeInfo"].get("enabled")
+
+    disks.path(small, "other").unlink()
+    wait_for("the downgrade", lambda: "Every member" in disks.cli("downgrade", "enable", "0.4.0")[1], 60)
+    wait_for("plain files", lambda: not any(compressed_files(disks.path(node)) for node in disks.nodes), 30)
+    assert {key: V3(small).get(key) for key in values} == values
 
 
 def test_many_small_appends_to_a_large_value_are_taken(disks: Disks) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 import dumps
 import pytest
 import real_etcd
+from blob_files import noise
 from cluster import Cluster, Node, wait_for
 from metrics_page import value
 from restores import alone, restore
@@ -15,6 +16,7 @@ from v3 import V3, V3Error
 
 ADVICE = "move the data directory away"
 IN_TABLES, IN_BLOB_FILES = 400, 60_000  # sizes of values
+TEXT = noise(500_000)
 
 
 @pytest.fixture
@@ -38,7 +40,7 @@ def test_defrag_returns_when_the_space_is_free(node: Node) -> None:
     client = V3(node)
     for number in range(40):
         for size in (IN_TABLES, IN_BLOB_FILES):
-            client.put(f"{'gone' if number else 'kept'}/{size}/{number}", "x" * size)
+            client.put(f"{'gone' if number else 'kept'}/{size}/{number}", TEXT[:size])
     assert command(node, "defrag").returncode == 0
     before = int(client.status()["dbSize"])
     assert before > 40 * (IN_TABLES + IN_BLOB_FILES)
@@ -47,7 +49,7 @@ def test_defrag_returns_when_the_space_is_free(node: Node) -> None:
     assert command(node, "defrag").returncode == 0
     assert int(client.status()["dbSize"]) < before / 20
     assert sum(path.stat().st_size for path in data_files(node, ".sst", ".blob")) < before / 20
-    assert client.get(f"kept/{IN_BLOB_FILES}/0") == "x" * IN_BLOB_FILES
+    assert client.get(f"kept/{IN_BLOB_FILES}/0") == TEXT[:IN_BLOB_FILES]
     wait_for(
         "the new files are checked",
         lambda: value(node, "rallypoint_state_checks_total") > 0,
@@ -64,7 +66,7 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
 ) -> None:
     client = V3(node)
     for number in range(20):
-        client.put(f"key{number}", "x" * size)
+        client.put(f"key{number}", TEXT[:size])
     assert command(node, "defrag").returncode == 0  # This puts all rows into files.
     wait_for(
         "the check after it",
@@ -78,9 +80,9 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
     path = max(data_files(node, suffix), key=lambda one: one.stat().st_size)
     with path.open("r+b") as file:
         # The first block may be in the cache, because it holds the meta row.
-        offset = file.read().index(b"x" * size, path.stat().st_size // 2) + size // 2
+        offset = file.read().index(TEXT[:100].encode(), path.stat().st_size // 2) + 50
         file.seek(offset)
-        file.write(b"y")
+        file.write(b"!")
     if finder == "read":
         with pytest.raises((V3Error, OSError)):
             client.range("key", "kez")
@@ -97,11 +99,11 @@ def test_a_member_that_meets_a_flipped_bit_stops_and_stays_down(
 def test_damage_that_a_quick_start_has_not_read_stops_the_member_soon_and_for_good(node: Node) -> None:
     client = V3(node)
     for number in range(30):
-        client.put(f"key{number}", ("z" if number == 3 else "x") * 500_000)
+        client.put(f"key{number}", TEXT if number == 3 else "x" * 500_000)
     assert command(node, "defrag").returncode == 0
     node.terminate()
     for path in data_files(node, ".blob"):
-        path.write_bytes(path.read_bytes().replace(b"z" * 100, b"y" + b"z" * 99, 1))
+        path.write_bytes(path.read_bytes().replace(TEXT[:100].encode(), b"!" * 100, 1))
     for opens_its_ports in (True, False):
         node.log_path.unlink()
         assert node.start().wait_ended_by_itself(60) != 0

@@ -48,7 +48,8 @@ class StatusHandler final : public UnaryHandler {
     response.mutable_header()->ParseFromArray(header->data(), static_cast<int>(header->size()));
     response.set_version(std::string(settings_.etcd_version));
     response.set_storageversion(kEtcdStorageVersion);
-    response.set_dbsize(std::max<int64_t>(static_cast<int64_t>(view.db_bytes), 1));
+    // Scripts for etcd subtract the size in use, and compressed files can be smaller than that.
+    response.set_dbsize(std::max<int64_t>(static_cast<int64_t>(std::max(view.db_bytes, view.db_bytes_in_use)), 1));
     // JSON omits a zero, and scripts for etcd expect both fields.
     response.set_dbsizeinuse(std::max<int64_t>(static_cast<int64_t>(view.db_bytes_in_use), 1));
     response.set_dbsizequota(view.quota_bytes);
@@ -77,6 +78,9 @@ class StatusHandler final : public UnaryHandler {
     if (with_condition_) {
       response.mutable_condition()->set_state(reason_name(view.lifecycle_state));
       response.mutable_condition()->mutable_seen_members()->Assign(view.seen_members.begin(), view.seen_members.end());
+      response.mutable_condition()->set_disk_bytes(view.db_bytes);
+      response.mutable_condition()->set_decompression_unread_bytes(view.decompression_unread_bytes);
+      response.mutable_condition()->set_decompression_missing_bytes(view.decompression_missing_bytes);
     }
     const auto add = [&](const std::string& text, Reason reason = Reason::kNone) {
       if (text.empty()) return;

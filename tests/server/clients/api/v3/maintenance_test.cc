@@ -42,6 +42,12 @@ TEST_F(V3Maintenance, StatusSaysHowThisMemberIs) {
   EXPECT_EQ(response.errors_size(), 0);
 }
 
+TEST_F(V3Maintenance, TheSizeOfCompressedFilesIsNotBelowTheSizeInUse) {
+  rpc.node.view.db_bytes = 300;
+  rpc.node.view.db_bytes_in_use = 600;
+  EXPECT_EQ(status().dbsize(), 600);
+}
+
 TEST_F(V3Maintenance, StatusNamesWhatIsWrong) {
   ClusterView& view = rpc.node.view;
   view.leader_id = 0;
