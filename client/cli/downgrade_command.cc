@@ -132,11 +132,16 @@ Outcome wait_until_ready(Context& c) {
   auto deadline = std::chrono::steady_clock::now() + kReadyWithin;
   etcdserverpb::StatusRequest request;
   request.set_with_condition(true);
+  etcdserverpb::MemberListRequest barrier;
+  barrier.set_linearizable(true);
   for (const std::string& endpoint : *endpoints) {
     const auto session = c.session_to(endpoint);
+    bool is_current = false;
     for (uint64_t unread_bytes = 0;;) {
+      // A member that is cut off may still tell of an earlier downgrade, which was cancelled since.
+      is_current = is_current || session->call(kMemberList, barrier).is_ok();
       const auto status = session->call(kStatus, request);
-      if (status.is_ok() && status->downgradeinfo().enabled()) break;
+      if (is_current && status.is_ok() && status->downgradeinfo().enabled()) break;
       const auto condition = status.is_ok() ? status->condition() : etcdserverpb::MemberCondition();
       if (const uint64_t missing_bytes = condition.decompression_missing_bytes(); missing_bytes != 0)
         return {kExitError,
@@ -149,8 +154,7 @@ Outcome wait_until_ready(Context& c) {
         deadline = std::chrono::steady_clock::now() + kReadyWithin;
       if (std::chrono::steady_clock::now() > deadline)
         return {kExitError, "member " + endpoint + " is not ready for the older release yet",
-                "Start it with the current release until its metric rallypoint_cluster_version is the lower "
-                "one."};
+                "Run it with the current release, let a running backup finish, and repeat this command."};
       std::this_thread::sleep_for(std::chrono::milliseconds(200));
     }
   }

@@ -128,7 +128,7 @@ void DiskGuard::tick() {
   report_decompression();
 }
 
-/// A member that was down during a downgrade has no caller to tell.
+/// It logs, because no `downgrade enable` waits for a member that was down during the downgrade.
 void DiskGuard::report_decompression() {
   const auto files = replica_.machine->files_to_decompress();
   const bool waits = files && files->missing_room_bytes != 0;
@@ -239,12 +239,14 @@ std::optional<NodeId> DiskGuard::find_reason_to_stop() const {
 Index DiskGuard::find_entry_to_skip() const {
   Index entry;
   if (!replica_.is_leader()) return entry;
+  // The snapshot may be a dump, which is not compressed.
+  const uint64_t snapshot_bytes = std::max(replica_.machine->engine()->bytes_used(),
+                                           static_cast<uint64_t>(stored_data_bytes(*replica_.machine)));
   const raft::Membership& membership = replica_.core.membership();
   for (const auto* members : {&membership.voters, &membership.learners}) {
     for (const raft::Member& member : *members) {
       const pb::MemberCondition& condition = conditions_.of(member.id, replica_.now);
-      if (!condition.waits_for_room() || condition.room_bytes() < replica_.machine->engine()->bytes_used())
-        continue;
+      if (!condition.waits_for_room() || condition.room_bytes() < snapshot_bytes) continue;
       const Index next = std::max(replica_.core.match_of(member.id), Index(condition.applied())) + 1;
       if (next <= replica_.applied()) entry = std::max(entry, next);
     }

@@ -129,7 +129,15 @@ void Maintenance::shut_down() {
 
 void Maintenance::check_state_if_due() {
   // A read that meets damage fails only its own call. The check tells whether the damage lasts.
-  if (replica_.machine->engine()->take_damage_seen()) request_urgent_state_check();
+  if (replica_.machine->engine()->take_damage_seen()) {
+    has_seen_damage_ = true;
+    request_urgent_state_check();
+  }
+  // A check keeps the files with which it began, for minutes. A downgrade must get rid of compressed ones.
+  if (!has_seen_damage_ && replica_.machine->files_to_decompress()) {
+    if (is_checking_state_ && replica_.callbacks.cancel_check) replica_.callbacks.cancel_check();
+    return;
+  }
   if (replica_.now < state_check_due_ || !replica_.callbacks.check_state) return;
   if (is_checking_state_ || is_defragmenting_) return;
   is_checking_state_ = true;
@@ -140,7 +148,7 @@ void Maintenance::check_state_if_due() {
 void Maintenance::on_state_checked(const Status& status) {
   is_checking_state_ = false;
   if (status.is_ok()) {
-    is_check_urgent_ = false;
+    is_check_urgent_ = has_seen_damage_ = false;
     return view_.count_state_check();
   }
   if (status.code() == Code::kDataLoss) return stop_for_damage(status);

@@ -104,7 +104,8 @@ class Maintenance {
   bool is_defragmenting_ = false;
   std::optional<Instant> defragmentation_failed_at_;
   bool is_checking_state_ = false;
-  bool is_check_urgent_;  ///< The start has not read the values, or a read has met damage.
+  bool has_seen_damage_ = false;  ///< since the last complete check
+  bool is_check_urgent_;          ///< The start has not read the values, or a read has met damage.
   Instant state_check_due_;
 };
 

@@ -109,6 +109,8 @@ struct NodeCallbacks {
   std::function<void(std::shared_ptr<storage::Engine>, const raft::SnapshotMeta&, const SnapshotOrder&)>
       make_snapshot;
   std::function<void(const raft::SnapshotRead&)> read_snapshot;
+  /// Ends the work of check_state early. StateChecked still arrives.
+  std::function<void()> cancel_check = nullptr;
   /// Deletes the snapshot for followers. Later reads of it fail, and then Raft asks for another.
   std::function<void()> discard_snapshot = nullptr;
   /// Serves one from the log on the disk; raft::LogEntries arrives later. If it is null, no entries are kept.

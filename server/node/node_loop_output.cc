@@ -99,7 +99,7 @@ void NodeLoop::make_snapshot(uint32_t format) {
   snapshot_retry_.began(replica_.now);
   // Below version 6 the follower may restart with an older release before it has installed the snapshot.
   if (replica_.machine->cluster_version() < since::kSnapshotFormats) format = 0;
-  if (machine().files_to_decompress()) format = 0;  // Its build of such a release may have no LZ4.
+  if (machine().files_to_decompress()) format = 0;  // The follower may run 0.4.0 without LZ4.
   const bool is_stalled = time_keeper_.stall(replica_.now) >= replica_.settings.election_timeout();
   const SnapshotOrder order{format, machine().cluster_version() >= since::kVerifiedSnapshots,
                             dump_bytes_min(),

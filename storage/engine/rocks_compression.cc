@@ -21,6 +21,8 @@ namespace {
 //
 // A compressed value begins with its plain size as a varint.
 constexpr size_t kBlobHeaderBytes = 30, kBlobCodecOffset = 13, kBlobRecordHeadBytes = 32;
+/// For a file that cannot be measured. The damage may be in an unused record, which no copy reads.
+constexpr uint64_t kAssumedGain = 4;
 
 std::ifstream open_blob_file(const rocksdb::BlobMetaData& file) {
   return std::ifstream(file.blob_file_path + "/" + file.blob_file_name, std::ios::binary);
@@ -56,11 +58,14 @@ std::optional<uint64_t> read_plain_bytes(const rocksdb::BlobMetaData& file) {
 }
 
 /// Assumes that the unused values have shrunk as much as the others.
-uint64_t growth_of(const rocksdb::BlobMetaData& file, uint64_t plain_bytes) {
+uint64_t used_plain_bytes(const rocksdb::BlobMetaData& file, uint64_t plain_bytes) {
   const double used_share = 1 - static_cast<double>(file.garbage_blob_bytes) /
                                     static_cast<double>(std::max<uint64_t>(file.total_blob_bytes, 1));
-  return bytes_above(static_cast<uint64_t>(used_share * static_cast<double>(plain_bytes)),
-                     file.blob_file_size);
+  return static_cast<uint64_t>(used_share * static_cast<double>(plain_bytes));
+}
+
+uint64_t growth_of(const rocksdb::BlobMetaData& file, uint64_t plain_bytes) {
+  return bytes_above(used_plain_bytes(file, plain_bytes), file.blob_file_size);
 }
 
 bool has_running_compaction(const rocksdb::ColumnFamilyMetaData& files) {
@@ -81,10 +86,12 @@ Status check_rocks_codec() {
 
 RocksCompression::RocksCompression(rocksdb::DB& db, bool is_on) : db_(db) {
   const auto may_be_compressed = [this](const auto& file) { return is_compressed(file).value_or(true); };
-  if (is_on)
+  if (is_on) {
     set(true);
-  else if (std::ranges::any_of(list_files().blob_files, may_be_compressed))
+    switched_.wait();  // The replay of the log must neither wait for the switch nor write plain files.
+  } else if (std::ranges::any_of(list_files().blob_files, may_be_compressed)) {
     state_ = State::kDecompressing;
+  }
 }
 
 void RocksCompression::set(bool is_on) {
@@ -128,8 +135,13 @@ bool RocksCompression::can_compress_more() {
                                         [this](const auto& file) { return is_compressed(file) == false; });
 }
 
-bool RocksCompression::would_grow(const rocksdb::BlobMetaData& file) {
-  return is_decompressing() && is_compressed(file).value_or(true);
+uint64_t RocksCompression::copy_bytes(const rocksdb::BlobMetaData& file) {
+  std::unique_lock lock(mutex_);
+  const bool may_expand = state_ == State::kDecompressing || ended_switches_ != begun_switches_;
+  lock.unlock();
+  if (!may_expand || is_compressed(file) == false) return file.total_blob_bytes - file.garbage_blob_bytes;
+  const std::optional<uint64_t> plain_bytes = files_[file.blob_file_number].plain_bytes;
+  return plain_bytes ? used_plain_bytes(file, *plain_bytes) : UINT64_MAX;
 }
 
 std::set<uint64_t> RocksCompression::choose_files(uint64_t step_bytes, uint64_t room_bytes) {
@@ -140,8 +152,10 @@ std::set<uint64_t> RocksCompression::choose_files(uint64_t step_bytes, uint64_t 
   lock.unlock();
   if (db_.GetOptions().blob_compression_type != rocksdb::kNoCompression) return {};
   // A flush or a compaction that began before the switch still compresses, and its files are not listed yet.
-  const bool was_flushing = property(Properties::kNumRunningFlushes) != 0;
+  if (property(Properties::kNumRunningFlushes) == 0) flushes_ended_after_ = switches;
   rocksdb::ColumnFamilyMetaData live = list_files();
+  if (!has_running_compaction(live)) compactions_ended_after_ = switches;
+  const bool lists_all = flushes_ended_after_ == switches && compactions_ended_after_ == switches;
   std::erase_if(live.blob_files, [this](const auto& file) { return is_compressed(file) == false; });
 
   CompressedFiles progress;
@@ -150,14 +164,15 @@ std::set<uint64_t> RocksCompression::choose_files(uint64_t step_bytes, uint64_t 
   for (const rocksdb::BlobMetaData& file : live.blob_files) {
     std::optional<uint64_t>& plain_bytes = files_[file.blob_file_number].plain_bytes;
     if (!plain_bytes && read_bytes < step_bytes) {
-      plain_bytes = read_plain_bytes(file);
-      if (plain_bytes) read_bytes += file.blob_file_size;
+      plain_bytes = read_plain_bytes(file).value_or(kAssumedGain * file.blob_file_size);
+      read_bytes += file.blob_file_size;
     }
     knows_all &= plain_bytes.has_value();
+    // A file is read once to measure it, and once to copy it.
     progress.unread_bytes += (plain_bytes ? 1 : 2) * file.blob_file_size;
     if (!plain_bytes) continue;
     growth += growth_of(file, *plain_bytes);
-    // A file stays until its copy is complete, and more of it may be in use than was assumed.
+    // One file and its whole copy must fit at once. The margin is what that takes beyond the growth.
     margin = std::max(margin, *plain_bytes - growth_of(file, *plain_bytes));
   }
   // A rewrite that ends halfway would only leave the clients a full disk.
@@ -166,7 +181,7 @@ std::set<uint64_t> RocksCompression::choose_files(uint64_t step_bytes, uint64_t 
   lock.lock();
   if (begun_switches_ != switches) return {};
   progress_ = progress;
-  if (live.blob_files.empty() && !was_flushing && !has_running_compaction(live)) state_ = State::kPlain;
+  if (live.blob_files.empty() && lists_all) state_ = State::kPlain;
   lock.unlock();
   if (!knows_all || progress.missing_room_bytes != 0) return {};
 

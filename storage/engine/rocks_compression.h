@@ -47,10 +47,11 @@ class RocksCompression {
   /// Meanwhile the copy of a value can be much larger than the original.
   [[nodiscard]] bool is_decompressing() const;
 
-  // The others read files, and need the reclaimer's lock for steps.
+  // The others read files, and need RocksReclaimer::step_mutex_.
   /// True if a value is not compressed, and its copy would be.
   bool can_compress_more();
-  bool would_grow(const rocksdb::BlobMetaData& file);
+  /// About the space that a copy of the used values takes. UINT64_MAX while that is unknown.
+  uint64_t copy_bytes(const rocksdb::BlobMetaData& file);
   /// The files to empty next, whose copies take about `step_bytes` and at most `room_bytes`. There are none
   /// unless the room suffices for all files. This call also notices when the last one is gone.
   std::set<uint64_t> choose_files(uint64_t step_bytes, uint64_t room_bytes);
@@ -62,7 +63,7 @@ class RocksCompression {
   struct BlobFile {
     std::optional<bool> is_compressed;    ///< empty until its header could be read
     std::optional<uint64_t> plain_bytes;  ///< of all its records, also of unused ones
-    uint64_t emptied_at = 0;              ///< a sequence number of RocksDB
+    uint64_t emptied_at = 0;              ///< RocksDB's sequence number when its values were copied
   };
 
   void start_switch(bool is_on);
@@ -73,6 +74,8 @@ class RocksCompression {
 
   rocksdb::DB& db_;
   std::map<uint64_t, BlobFile> files_;  ///< by number
+  /// The last switches after which no flush, and no compaction, was seen running.
+  uint64_t flushes_ended_after_ = 0, compactions_ended_after_ = 0;
 
   mutable std::mutex mutex_;  ///< Guards the next four.
   State state_ = State::kPlain;

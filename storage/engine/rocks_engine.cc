@@ -285,15 +285,16 @@ Status RocksEngine::defragment(const std::function<bool()>& is_cancelled) {
   const auto paused = reclaimer_->pause();
   // Only this pass shows which large values are unused. It removes the files that hold no others.
   RALLY_RETURN_IF_ERROR(compact_all(/*moved_share=*/0, is_cancelled));
-  // Copies that are no longer compressed take more space than they free. The reclaimer makes them when there is room.
+  // After a downgrade, the copies of compressed values take more space than they free. The reclaimer makes them when there is room.
   const auto must_end = [&] { return is_cancelled() || compression_->is_decompressing(); };
   for (int pass = 0; pass < kBlobPassesMax && !compression_->is_decompressing(); ++pass) {
     uint64_t all = 0, unused = 0;
     db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileSize, &all);
     db_->GetIntProperty(rocksdb::DB::Properties::kLiveBlobFileGarbageSize, &unused);
-    if (unused <= all / kUnusedBlobShare && !compression_->can_compress_more()) break;
-    // If the disk has no room for a copy of all large values, each pass moves only those in the oldest files.
     const DiskBudget budget = guard_->budget();
+    // Compression may gain nothing, so it must not delay the deletes that free a full disk.
+    if (unused <= all / kUnusedBlobShare && (budget.is_short() || !compression_->can_compress_more())) break;
+    // If the disk has no room for a copy of all large values, each pass moves only those in the oldest files.
     const uint64_t room = std::max(budget.room(DiskUse::kDeferrable) / 4 * 3, budget.room(DiskUse::kEssential) / 3);
     const bool fits = all - unused <= room;
     RALLY_RETURN_IF_ERROR(compact_all(fits ? 1 : static_cast<double>(room) / static_cast<double>(all), must_end));

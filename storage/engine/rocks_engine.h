@@ -29,7 +29,7 @@ class RocksCompression;
 class RocksFileGuard;
 class RocksReclaimer;
 
-/// Large values are compressed while one row exists and allows it (rocks_compression.h). That row is only ever replaced.
+/// Large values are compressed while the value of the row `key` allows it (rocks_compression.h). That row is never deleted.
 struct CompressionRule {
   std::string key;
   std::function<bool(std::string_view value)> allows;

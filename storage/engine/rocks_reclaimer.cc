@@ -290,7 +290,8 @@ std::set<uint64_t> RocksReclaimer::choose_blob_files(const rocksdb::ColumnFamily
     if (emptied_.contains(file.blob_file_number)) continue;
     unused += file.garbage_blob_bytes;
     all += file.total_blob_bytes;
-    if (unused_share(file) >= kEmptiedShareMin && !compression_.would_grow(file)) candidates.push_back(&file);
+    if (unused_share(file) >= kEmptiedShareMin && compression_.copy_bytes(file) < file.blob_file_size)
+      candidates.push_back(&file);
   }
   const auto exceeds = [&](double share) {
     return static_cast<double>(unused) > share * static_cast<double>(all);
@@ -302,7 +303,7 @@ std::set<uint64_t> RocksReclaimer::choose_blob_files(const rocksdb::ColumnFamily
   uint64_t copied = 0;
   for (const rocksdb::BlobMetaData* file : candidates) {
     if (copied >= kCopiedBytesMax || !exceeds(kUnusedShareAfterStep)) break;
-    const uint64_t used = file->total_blob_bytes - file->garbage_blob_bytes;
+    const uint64_t used = compression_.copy_bytes(*file);
     if (copied + used > room) continue;
     copied += used;
     unused -= file->garbage_blob_bytes;

@@ -78,7 +78,7 @@ class RocksReclaimer {
   uint64_t settled_version_ = 0;  ///< RocksDB's number for the last files that allowed no step.
   uint64_t settled_room_bytes_ = 0;
   uint64_t unflushed_deletions_ = 0;
-  unsigned polls_until_decompression_ = 0;  ///< after one has failed
+  unsigned polls_until_decompression_ = 0;  ///< after a step of it has failed
   /// Files that were emptied and still exist, because a view reads replaced values in them.
   std::set<uint64_t> emptied_;
 

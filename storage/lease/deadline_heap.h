@@ -46,7 +46,7 @@ class DeadlineHeap {
     if (items_.size() * 4 < items_.capacity() && items_.capacity() > 1024) items_.shrink_to_fit();
   }
   /// Adds `what`, or changes its time.
-  void set(T& what, Instant at) {
+  void schedule(T& what, Instant at) {
     if (Traits::place(what) == kNowhere) return push(at, what);
     items_[Traits::place(what)].at = at;
     sink(rise(Traits::place(what)));

@@ -39,7 +39,6 @@ struct Lessor::State {
     uint64_t owner = 0;
     std::unique_ptr<Origin> origin;                 ///< null = not known
     std::unique_ptr<std::set<std::string, std::less<>>> keys;  ///< null = none
-    // A renewal moves a lease in the heaps at once. If that waited until it is due, a new leader would have to move all leases.
     /// When its client must take it for lost, in cluster time. Until version 2: when it ends, by the leader's clock; 0 = not looked
     /// at since it was granted.
     Instant expires;
@@ -101,8 +100,8 @@ struct Lessor::State {
     Lease& lease = named.second;
     lease.expires = after(now, seconds) + extra;
     lease.revoke_handed_out = false;
-    expiries.set(named, lease.expires);
-    checkpoints.set(named, now + checkpoint_every(lease));
+    expiries.schedule(named, lease.expires);
+    checkpoints.schedule(named, now + checkpoint_every(lease));
   }
   void stop_clock() {
     promoted = false;
@@ -231,7 +230,8 @@ void Lessor::prolong(int64_t id, Instant now) {
   if (it == state_->leases.end()) return;
   ++state_->counts.renewed;
   if (!RALLY_SERVER_BUG(kRenewalForgotten)) state_->change(*it, [&](State::Lease& lease) { lease.expires = State::after(now, lease.granted_s); });
-  state_->expiries.set(*it, State::end_of(it->second));
+  // A follower seldom reads the heap. If leases kept their old places there, a new leader would have to move them all in one step.
+  state_->expiries.schedule(*it, State::end_of(it->second));
 }
 
 int64_t Lessor::count_of(uint64_t owner) const {
@@ -439,7 +439,7 @@ std::vector<Lessor::Due> Lessor::take_due(Instant now, size_t max, Duration retr
       due.push_back({id, lease.grant});
       lease.revoke_handed_out = true;
     }
-    state.expiries.set(named, lease.revoke_handed_out ? now + retry_after : lease.expires);
+    state.expiries.schedule(named, lease.revoke_handed_out ? now + retry_after : lease.expires);
   }
   return due;
 }
@@ -460,7 +460,7 @@ std::vector<Lessor::Checkpoint> Lessor::take_checkpoints(Instant now, size_t max
       checkpoints.push_back({id, lease.grant, std::min(lease.granted_s, ((lease.expires - now).us + kSecond - 1) / kSecond)});
       lease.checkpoint_under_way = true;
     }
-    state.checkpoints.set(named, now + state.checkpoint_every(lease));
+    state.checkpoints.schedule(named, now + state.checkpoint_every(lease));
   }
   return checkpoints;
 }

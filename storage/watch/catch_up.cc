@@ -244,9 +244,9 @@ Status WatchHub::State::serve_slice(ReadHistory read, const mvcc::LoadedHistory*
 Result<bool> WatchHub::catch_up(const Keyspace& keyspace, const HeaderInfo& header, Instant now) {
   State& state = *state_;
   RALLY_RETURN_IF_ERROR(state.failure);
-  state.steps_left = state.settings.sweep_steps;
-  state.run_sweeps(keyspace, header, now);
-  state.steps_left = state.free_closed(state.steps_left);
+  state.steps_left = state.settings.walk_steps;
+  state.run_walks(keyspace, header, now);
+  state.free_closed(state.settings.walk_steps);  // Walks that never pause must not keep that memory.
   state.resume_stalled();
   if (state.cancel_compacted(keyspace, header) && state.can_serve())
     RALLY_RETURN_IF_ERROR(state.serve_next_slice(keyspace, header, now));
@@ -256,7 +256,7 @@ Result<bool> WatchHub::catch_up(const Keyspace& keyspace, const HeaderInfo& head
 
 bool WatchHub::has_work() const {
   return state_->can_serve() || !state_->resuming.empty() || !state_->failure.is_ok() ||
-         !state_->sweeps.empty() || !state_->closed.empty();
+         !state_->walks.empty() || !state_->closed.empty();
 }
 
 }  // namespace rallypoint::watch

@@ -1,4 +1,4 @@
-// What the parts of the watch hub share (watch_hub.cc, catch_up.cc, cohorts.cc, sweeps.cc). Private to storage/watch.
+// What the parts of the watch hub share (watch_hub.cc, catch_up.cc, cohorts.cc, walks.cc). Private to storage/watch.
 //
 // A watcher is in exactly one place:
 //   synced   in its group: it has been told everything up to State::published, unless State::has_missed_snapshot()
@@ -120,7 +120,8 @@ struct Stream {
   /// What is left of WatchHub::cancel_if().
   struct Review {
     WatchHub::CancelReason reason_for;
-    size_t bucket = 0;  ///< the next one of `watchers`
+    size_t bucket = 0;         ///< the next one of `watchers`
+    bool is_repeated = false;  ///< the earlier buckets were seen by an older `reason_for`
   };
 
   StreamId id = 0;
@@ -147,8 +148,8 @@ struct Stream {
   }
 };
 
-/// A visit to all watchers of a stream, or of all streams (sweeps.cc).
-struct Sweep {
+/// A visit to all watchers of a stream, or of all streams (walks.cc).
+struct Walk {
   enum class Kind : uint8_t {
     kNotes,      ///< Those that want progress notes, and have heard nothing since State::notes_since, get one.
     kLastNotes,  ///< WatchHub::send_last_notes()
@@ -156,7 +157,7 @@ struct Sweep {
     kResync,     ///< Those that have missed a snapshot fall behind.
   };
   Kind kind = Kind::kNotes;
-  std::optional<StreamId> stream;  ///< Without one, it begins a sweep for each stream.
+  std::optional<StreamId> stream;  ///< Without one, it begins a walk for each stream.
   size_t bucket = 0;               ///< the next one of the watchers or of the streams
 };
 
@@ -218,11 +219,11 @@ struct WatchHub::State {
   int64_t published = 0;                     ///< what everybody who is synced has been told; 0 = no watcher has been here yet
   Instant looked_for_progress;
 
-  std::deque<Sweep> sweeps;                  ///< they take turns
+  std::deque<Walk> walks;                  ///< they take turns
   std::deque<ClosedStream> closed;
-  size_t steps_left = settings.sweep_steps;  ///< for both, until the next slice or take_output()
-  size_t note_sweeps = 0, resync_sweeps = 0; ///< how many of these kinds are not finished
-  Instant notes_since;                       ///< of the note sweeps that run
+  size_t steps_left = settings.walk_steps;  ///< until the next slice or take_output()
+  size_t note_walks = 0, resync_walks = 0; ///< how many of these kinds are not finished
+  Instant notes_since;                       ///< of the note walks that run
   std::optional<Instant> next_notes_since;   ///< of those that begin afterwards
   std::vector<StreamId> notified;            ///< for take_notified()
   bool generation = false;                   ///< changes with each snapshot, when no watcher of the older one is left
@@ -281,11 +282,11 @@ struct WatchHub::State {
   void refuse(Stream& stream, const std::string& reason, int64_t compact_revision, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   void answer_progress(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
 
-  // sweeps.cc
-  class Sweeper;
+  // walks.cc
+  class Walker;
   /// A progress note for every watcher that wants one and has heard nothing since `since`.
   void note_progress(Instant since, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
-  void run_sweeps(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
+  void run_walks(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);
   /// Frees watchers of closed streams for so many steps, and returns the steps that are left.
   size_t free_closed(size_t steps);
   /// Freeing a watcher takes as long as so many visits.

@@ -263,7 +263,7 @@ void WatchHub::compacting(int64_t, const Keyspace& keyspace, const HeaderInfo& h
 void WatchHub::answer_progress(const Keyspace& keyspace, const HeaderInfo& header) { state_->answer_progress(keyspace, header); }
 
 void WatchHub::State::answer_progress(const Keyspace& keyspace, const HeaderInfo& header) {
-  if (progress_requests.empty() || published != keyspace.revision() || resync_sweeps > 0) return;
+  if (progress_requests.empty() || published != keyspace.revision() || resync_walks > 0) return;
   for (const StreamId id : std::exchange(progress_requests, {})) {
     Stream* stream = find(id);
     if (stream == nullptr || !takes(*stream) || (stream->not_synced > 0 && !RALLY_SERVER_BUG(kProgressOvertakes))) continue;
@@ -311,8 +311,9 @@ std::vector<StreamOutput> WatchHub::take_output() {
   std::vector<StreamOutput> output;
   output.reserve(state.with_output.size());
   state.output_bytes = 0;
-  state.steps_left = state.settings.sweep_steps;
+  state.steps_left = state.settings.walk_steps;
   std::erase_if(state.with_output, [&](StreamId id) {
+    yield_point();
     Stream* stream = state.find(id);
     if (stream == nullptr || !stream->has_output) return true;
     if (StreamOutput complete = state.take_complete(*stream); !complete.parts.empty()) output.push_back(std::move(complete));

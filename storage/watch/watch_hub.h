@@ -68,7 +68,7 @@ class WatchHub {
     size_t watchers_per_stream_max = 100'000;     ///< more: canceled with a reason
     size_t long_range_bytes_max = 64 << 20;       ///< of all keys above 1 KiB that are watched; beyond, such watchers are canceled
     size_t prefetch_bytes = 0;                    ///< history that workers load ahead; 0 = there are none, and the hub waits for the disk
-    size_t sweep_steps = 512;                     ///< so many watchers are visited in a slice, or between two take_output()
+    size_t walk_steps = 512;                     ///< so many watchers are visited in a slice, or between two take_output()
   };
   /// `meter` must outlive the hub; null = there is always room.
   explicit WatchHub(Settings settings, OutputMeter* meter = nullptr);

@@ -88,7 +88,7 @@ def untitled(*figures: str) -> dict[str, str]:
 
 def format_watchers(results: Results) -> str:
     figures = untitled(CREATION, CLOSING, "elections", "seconds of creation", "seconds of closing")
-    return compare(results, "watchers", "", figures | untitled("longest pause of the load program, ms"))
+    return compare(results, "watchers", "", figures)
 
 
 def format_overload(results: Results) -> str:

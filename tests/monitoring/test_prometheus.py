@@ -43,7 +43,7 @@ CASES: dict[str, dict[str, tuple[str, str]]] = {
     "DiskAlmostFull": {
         "rallypoint_disk_free_bytes": ("3000000000x90", "3100000000x90"),
         "rallypoint_disk_size_bytes": ("10000000000x90", "10000000000x90"),
-        "rallypoint_db_bytes": ("1000000000x90", "1000000000x90"),
+        "etcd_mvcc_db_total_size_in_bytes": ("1000000000x90", "1000000000x90"),
     },
     "QuotaAlmostFull": {
         "etcd_mvcc_db_total_size_in_use_in_bytes": ("81x90", "79x90"),

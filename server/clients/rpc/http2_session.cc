@@ -85,8 +85,10 @@ void Http2Session::read_later() {
 }
 
 void Http2Session::read() {
-  if (account_->flood_mark()->take_report()) pacer_.on_overload();
-  const bool is_overloaded = pacer_.may_be_overloaded() && pacer_.is_overloaded(now());
+  FloodMark& mark = *account_->flood_mark();
+  const bool is_overloaded = mark.is_set();
+  pacer_.set_overloaded(is_overloaded);
+  mark.set_is_behind(is_overloaded && pacer_.is_behind(now()));
   const uint64_t enough = core_.frames() + InputPacer::kFullTurn.frames;
   for (size_t reads = 1; read_once(); ++reads)
     if (!is_overloaded || reads == kOverloadedReadsMax || core_.frames() >= enough || receives_much()) return read_later();
@@ -108,13 +110,16 @@ bool Http2Session::read_once() {
     if (!tls_has_more) pacer_.on_drained();
     return tls_has_more;
   }
-  if (got <= 0) return drop(got == 0 || errno == ECONNRESET), false;
+  if (got <= 0) {
+    drop(got == 0 || errno == ECONNRESET);
+    return false;
+  }
   const auto bytes = static_cast<size_t>(got);
   loop_.counters().bytes_received.fetch_add(bytes, std::memory_order_relaxed);
   if (!core_.is_http_only()) loop_.counters().grpc_bytes_received.fetch_add(bytes, std::memory_order_relaxed);
   if (lingering_) {
     lingered_bytes_ += bytes;
-    if (lingered_bytes_ > kLingerBytesMax) return drop(), false;
+    if (lingered_bytes_ > kLingerBytesMax) drop();
   } else {
     const std::string_view input(buffer.data(), bytes);
     const bool seldom = std::exchange(quiet_since_tick_, loop_.tick()) != loop_.tick();
@@ -354,10 +359,7 @@ ReplySink* Http2Session::sink() { return &loop_; }
 uint64_t Http2Session::make_token() { return loop_.make_token(*this); }
 
 void Http2Session::submit(Request&& request) {
-  if (auto* gone = std::get_if<CancelCall>(&request)) {
-    gone->given_up = gives_up_;
-    if (gone->is_write && pacer_.may_be_flooding()) pacer_.on_overload();
-  }
+  if (auto* gone = std::get_if<CancelCall>(&request)) gone->given_up = gives_up_;
   ++submitted_;
   window_.count_request(request);
   loop_.submit(std::move(request));

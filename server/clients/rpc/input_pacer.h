@@ -12,6 +12,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <utility>
 
 #include "raft/base/units.h"
@@ -31,6 +32,8 @@ class InputPacer {
   static constexpr uint64_t kFloodFrames = 768;
   /// It counts as flooding for this long afterwards, or each of its bursts would begin with full turns.
   static constexpr Duration kFloodMemory = Duration::seconds(1);
+  /// Several turns of a busy loop, and a small part of the time that clients wait.
+  static constexpr Duration kBehindAfter = Duration::millis(250);
   /// Other connections count as active for this long after a request of theirs.
   static constexpr Duration kActiveFor = Duration::millis(20);
 
@@ -46,17 +49,18 @@ class InputPacer {
     backlog_frames_ += frames;
     has_flooded_ |= backlog_frames_ >= kFloodFrames;
   }
-  /// Its writes wait long at the node, or the client has given one up while more input waits.
-  void on_overload() { was_overloaded_ = true; }
-  /// If false, the caller need not read the clock for is_overloaded().
-  [[nodiscard]] bool may_be_overloaded() const { return was_overloaded_ || overloaded_until_.us != 0; }
-  bool is_overloaded(Instant now) {
-    if (std::exchange(was_overloaded_, false)) overloaded_until_ = now + kFloodMemory;
-    if (overloaded_until_ <= now) overloaded_until_ = Instant();
-    return overloaded_until_.us != 0;
+  /// Call this before each read.
+  void set_overloaded(bool is_overloaded) { is_overloaded_ = is_overloaded; }
+  /// True if the input has not ended since a call kBehindAfter ago.
+  bool is_behind(Instant now) {
+    if (!unread_since_) unread_since_ = now;
+    return now - *unread_since_ >= kBehindAfter;
   }
   /// The connection has no more input for now.
-  void on_drained() { backlog_frames_ = 0; }
+  void on_drained() {
+    backlog_frames_ = 0;
+    unread_since_.reset();
+  }
   /// If false, the next turn is a full one, and the caller need not read the clock for next_turn().
   [[nodiscard]] bool may_be_flooding() const { return has_flooded_ || floods_until_.us != 0; }
   /// `others_requests` counts the requests of all other connections of the loop.
@@ -66,8 +70,7 @@ class InputPacer {
   }
   /// True if the connection's input must leave time for the others.
   bool must_share(uint64_t others_requests, Instant now) {
-    const bool is_exempt = is_overloaded(now);
-    return are_others_active(others_requests, now) && !is_exempt;
+    return are_others_active(others_requests, now) && !is_overloaded_;
   }
   [[nodiscard]] Turn next_turn(uint64_t others_requests, Instant now) {
     if (std::exchange(has_flooded_, false)) floods_until_ = now + kFloodMemory;
@@ -81,8 +84,8 @@ class InputPacer {
   Instant floods_until_;
   uint64_t others_requests_ = 0;
   Instant active_until_;
-  bool was_overloaded_ = false;  ///< since the last is_overloaded()
-  Instant overloaded_until_;
+  bool is_overloaded_ = false;
+  std::optional<Instant> unread_since_;
 };
 
 }  // namespace rallypoint::server

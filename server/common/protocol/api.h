@@ -175,7 +175,6 @@ struct CancelCall {
   bool given_up = false;  ///< we hung up, as after a silence: the client may live, and believe that its call is held
   /// The client stays. Only a v3 write that was never proposed ends, and it is answered with the reason kNotCurrent.
   bool only_if_unproposed = false;
-  bool is_write = false;  ///< For the transport: a v3 write has ended without its answer.
 };
 
 using Request = std::variant<V2Write, V2Read, V2Watch, CancelWatch, ChangeMember, V3Write, V3Read, V3KeepAlive, V3WatchMessage, V3WatchFlow,

@@ -232,6 +232,7 @@ inline std::shared_ptr<const Account> MemoryPools::open_account() {
   account->balance_ = unused_.back();
   unused_.pop_back();
   return {account, [self = shared_from_this()](const Account* closed) {
+            closed->flood_mark()->on_closed();
             const std::lock_guard closing(self->mutex_);
             self->unused_.push_back(closed->balance_);
             delete closed;

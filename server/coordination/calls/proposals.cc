@@ -48,7 +48,7 @@ void Proposals::add(Call call, Kind kind, std::string body, Instant deadline, Wr
     release(std::move(write), /*uses_reserve=*/true);
   } else {
     window_.on_full();
-    queue_.push(std::move(write), window_.delay());
+    queue_.push(std::move(write), window_.is_advancing(now_));
   }
 }
 
@@ -153,8 +153,17 @@ std::optional<Proposals::Waiter> Proposals::finish(uint64_t sequence) {
   return end(writes_.take(it));
 }
 
+bool Proposals::withdraw(const Call& call, Kind kind) {
+  if (queue_.withdraw(call, kind, now_)) return true;
+  // Its answer will come too late. If the writes wait in the socket and not here, nothing else shows that.
+  if (const auto it = writes_.find_call(call);
+      it != writes_.end() && it->second.kind == kind && window_.is_advancing(now_))
+    queue_.note_failure(it->second, now_);
+  return false;
+}
+
 bool Proposals::withdraw_unproposed(const Call& call, Kind kind) {
-  if (withdraw(call, kind)) return true;
+  if (queue_.withdraw(call, kind, now_)) return true;
   const auto it = writes_.find_call(call);
   if (it == writes_.end() || it->second.kind != kind || it->second.proposed) return false;
   end(writes_.take(it));
@@ -162,7 +171,7 @@ bool Proposals::withdraw_unproposed(const Call& call, Kind kind) {
 }
 
 void Proposals::refuse_late(Instant now, const std::function<void(const Waiter&)>& refused) {
-  queue_.forget_failures(now);
+  queue_.forget_failures(now, window_.is_advancing(now));
   if (!window_.is_advancing(now)) return;
   while (const auto write = queue_.take_refused(now, window_.delay())) refused(end(*write));
 }

@@ -82,7 +82,7 @@ class Proposals {
 
   /// Drops the call's write if it waits in the queue, so that it cannot follow a later write of its client.
   /// Returns true then.
-  bool withdraw(const Call& call, Kind kind) { return queue_.withdraw(call, kind, now_); }
+  bool withdraw(const Call& call, Kind kind);
   /// The same for any write that no leader has been given, as while there is none.
   bool withdraw_unproposed(const Call& call, Kind kind);
   /// True if the call has a write of this kind that has passed the queue.

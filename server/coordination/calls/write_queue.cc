@@ -1,6 +1,7 @@
 #include "server/coordination/calls/write_queue.h"
 
 #include <algorithm>
+#include <iterator>
 #include <utility>
 
 namespace rallypoint::server {
@@ -25,6 +26,11 @@ Sender sender_of(const PendingWrite& write) {
   return sender;
 }
 
+/// Only the line of a connection's small writes has one.
+FloodMark* mark_of(const Sender& sender) {
+  return sender.stream == 0 ? sender.account.flood_mark() : nullptr;
+}
+
 Duration timeout_of(const PendingWrite& write) {
   return write.deadline - write.added;
 }
@@ -39,45 +45,45 @@ WriteQueue::Failures* WriteQueue::find_overload(const PendingWrite& write) {
   return timeout_of(write).us <= 2 * it->second.longest_timeout.us ? &it->second : nullptr;
 }
 
+void WriteQueue::set_mark(const PendingWrite& write, const Failures& failures) {
+  if (FloodMark* mark = mark_of(sender_of(write)))
+    mark->set(write.call.caller, Duration::micros(2 * failures.longest_timeout.us));
+}
+
 void WriteQueue::note_failure(const PendingWrite& write, Instant now) {
   Failures& failures = failures_[sender_of(write)];
   ++failures.count;
   failures.last = now;
   failures.longest_timeout = std::max(failures.longest_timeout, timeout_of(write));
+  if (find_overload(write) != nullptr) set_mark(write, failures);
 }
 
-void WriteQueue::push(PendingWrite write, Duration delay) {
+void WriteQueue::push(PendingWrite write, bool is_advancing) {
   const Sender sender = sender_of(write);
   const Instant now = write.added;
   const Duration margin = std::min(Duration::micros(timeout_of(write).us / 50), kRefusalMarginMax);
   const Instant deadline =
       write.traits.ordered_stream != 0 ? write.deadline + kOrderedOutageMax : write.deadline - margin;
-  Failures* const overload = find_overload(write);
+  Failures* const overload = is_advancing ? find_overload(write) : nullptr;
   const auto position = lines_.push(sender, writes_.next_number(), write.cost);
   const auto it =
       writes_.find(writes_.add({write.call, deadline, std::move(write), position, overload != nullptr}));
-  if (overload != nullptr)
-    writes_.set_deadline(it, std::min(deadline, add_new(it->second.write, *overload, delay)));
-  const bool waits_long = now - writes_.find(lines_.line_of(sender).front())->second.write.added >= kLongWait;
-  if (FloodMark* mark = sender.account.flood_mark(); mark != nullptr && (waits_long || overload != nullptr))
-    mark->report_overload();
+  if (overload == nullptr) return;
+  if (is_surplus(it->second.write, *overload)) writes_.set_deadline(it, now);
+  set_mark(it->second.write, *overload);
 }
 
-Instant WriteQueue::add_new(const PendingWrite& write, Failures& overload, Duration delay) {
+bool WriteQueue::is_surplus(const PendingWrite& write, Failures& overload) {
   const Instant now = write.added;
   if (!overload.overloaded_since) overload.overloaded_since = now;
-  if (!overload.has_new_since) overload.has_new_since = now;
+  if (!overload.waits_since) overload.waits_since = now;
   // A quick refusal would make a client that retries send even more.
-  if (write.traits.is_retried) return write.deadline;
-  const Duration round_trip = std::max(delay, ProposalWindow::kTargetDelay);
-  const Sender sender = sender_of(write);
-  FloodMark* const mark = sender.stream == 0 ? sender.account.flood_mark() : nullptr;
-  if (mark != nullptr && now - *overload.has_new_since >= round_trip) {
-    mark->set(write.call.caller, Duration::micros(2 * overload.longest_timeout.us));
-    overload.last = now;
-    note_overload(now);
-  }
-  return now + Duration::micros(kNewWriteRoundTrips * round_trip.us) + delay;
+  if (write.traits.is_retried) return false;
+  if (now - *overload.waits_since < ProposalWindow::kTargetDelay) return false;
+  if (FloodMark* mark = mark_of(sender_of(write))) mark->set_has_enough(true);
+  overload.last = now;
+  note_overload(now);
+  return true;
 }
 
 PendingWrite WriteQueue::pop(Instant now) {
@@ -108,18 +114,18 @@ WaitingCalls<WriteQueue::Item>::Iterator WriteQueue::choose_in(const std::list<u
   return find_overload(newest->second.write) != nullptr ? newest : oldest;
 }
 
-void WriteQueue::forget_failures(Instant now) {
-  std::erase_if(failures_, [&](const auto& line) {
-    const auto& [sender, failures] = line;
-    const bool is_over =
-        now - failures.last > kLongWait || now - failures.overloaded_since.value_or(now) > kLineOverloadMax;
-    if (is_over) clear_mark(sender);
-    return is_over;
-  });
-}
-
-void WriteQueue::clear_mark(const Sender& sender) {
-  if (FloodMark* mark = sender.account.flood_mark()) overload_.refused_writes += mark->clear();
+void WriteQueue::forget_failures(Instant now, bool is_advancing) {
+  for (auto it = failures_.begin(); it != failures_.end();) {
+    auto& [sender, failures] = *it;
+    FloodMark* const mark = mark_of(sender);
+    const uint64_t refused = mark != nullptr ? mark->take_refused() : 0;
+    overload_.refused_writes += refused;
+    if (refused != 0) failures.last = now;
+    const bool is_over = (mark != nullptr && mark->take_closed()) || now - failures.last > kLongWait ||
+                         now - failures.overloaded_since.value_or(now) > kLineOverloadMax;
+    if (mark != nullptr && (is_over || !is_advancing || failures.count < kLineFailures)) mark->clear();
+    it = is_over ? failures_.erase(it) : std::next(it);
+  }
 }
 
 std::optional<PendingWrite> WriteQueue::take_refused(Instant now, Duration delay) {
@@ -149,11 +155,12 @@ bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind, Instant now
   const auto it = writes_.find_call(call);
   if (it == writes_.end() || it->second.write.kind != kind) return false;
   const PendingWrite write = remove(it);
-  // A closed connection empties its line, and the next one may get its account.
-  if (lines_.size_of(sender_of(write)) == 0)
-    failures_.erase(sender_of(write));
-  else if (now - write.added >= kCancelledLate)
-    note_failure(write, now);
+  if (now - write.added >= kCancelledLate) note_failure(write, now);
+  // A client that has given up all its writes, as by closing its connection, has not gone on sending.
+  const auto failures = failures_.find(sender_of(write));
+  if (failures != failures_.end() && !failures->second.overloaded_since &&
+      lines_.size_of(failures->first) == 0)
+    failures->second.count = 0;
   return true;
 }
 
@@ -162,9 +169,10 @@ PendingWrite WriteQueue::remove(WaitingCalls<Item>::Iterator it) {
   lines_.erase(sender, it->second.position);
   const auto failures = failures_.find(sender);
   if (failures != failures_.end() &&
-      (lines_.size_of(sender) == 0 || !writes_.find(lines_.line_of(sender).back())->second.is_new)) {
-    failures->second.has_new_since.reset();
-    clear_mark(sender);
+      (lines_.size_of(sender) == 0 ||
+       !writes_.find(lines_.line_of(sender).back())->second.came_in_overload)) {
+    failures->second.waits_since.reset();
+    if (FloodMark* mark = mark_of(sender)) mark->set_has_enough(false);
   }
   return writes_.take(it).write;
 }

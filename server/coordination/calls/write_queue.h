@@ -5,10 +5,10 @@
 // that the cluster can apply in time succeeds.
 //
 // But if writes of a line run out of time and its client goes on, the oldest write is always about to expire,
-// and its answer would come too late. Such a line serves its newest write first, as in the adaptive LIFO of
-// "Fail at Scale" (Maurer, 2015). It keeps only the new writes of a few round trips, and its FloodMark
-// refuses the surplus. Otherwise they would hold all streams of the connection, and later calls would use up
-// their time in the client while they wait for one.
+// and its answer would come too late. Such a line is overloaded, and serves its newest write first, as in the
+// adaptive LIFO of "Fail at Scale" (Maurer, 2015). It takes writes for 30 ms, and refuses further
+// ones until those are served. Otherwise they would hold all streams of the connection, and later calls would
+// use up their time in the client while they wait for one.
 //
 // Owned by Proposals, single-threaded.
 #pragma once
@@ -35,19 +35,20 @@ class WriteQueue {
   static constexpr uint32_t kLineFailures = 8;
   /// Then it tries its order again. Callers that repeat a refused write at once would keep it overloaded.
   static constexpr Duration kLineOverloadMax = Duration::seconds(60);
-  /// A new write of an overloaded line is refused after so many round trips.
-  static constexpr int64_t kNewWriteRoundTrips = 4;
 
-  /// Proposed writes take `delay`.
-  void push(PendingWrite write, Duration delay);
+  /// The cluster `is_advancing` if it has applied writes lately. Otherwise it has an outage, which is no
+  /// overload.
+  void push(PendingWrite write, bool is_advancing);
   /// Removes the write whose turn it is. Requires one.
   PendingWrite pop(Instant now);
-  /// Call this in each tick.
-  void forget_failures(Instant now);
+  /// Ends the overload of lines. Call this in each tick.
+  void forget_failures(Instant now, bool is_advancing);
   /// Removes a write that cannot be applied in time, if proposed writes take `delay`.
   std::optional<PendingWrite> take_refused(Instant now, Duration delay);
   /// Removes a write whose deadline has passed. It replaces take_refused() while the cluster applies nothing.
   std::optional<PendingWrite> take_expired(Instant now);
+  /// The write has run out of time, here or in its client.
+  void note_failure(const PendingWrite& write, Instant now);
   /// Returns true if it has removed a write of this call and kind.
   bool withdraw(const Call& call, PendingWrite::Kind kind, Instant now);
 
@@ -63,23 +64,22 @@ class WriteQueue {
     Instant deadline;  ///< A little before that of the write, because round trips vary.
     PendingWrite write;
     FairQueue<uint64_t>::Position position;
-    bool is_new = false;  ///< It came while its line was overloaded.
+    bool came_in_overload = false;
   };
   /// Of a line, until it has had none for kLongWait.
   struct Failures {
     uint32_t count = 0;
     Duration longest_timeout;
     Instant last;
-    std::optional<Instant> overloaded_since;  ///< from the first new write on
-    std::optional<Instant> has_new_since;     ///< while new writes wait
+    std::optional<Instant> overloaded_since;  ///< when the first write came in the overload
+    std::optional<Instant> waits_since;       ///< since when such writes have waited without a break
   };
 
   /// The failures that make this write one of an overloaded line, or null.
   Failures* find_overload(const PendingWrite& write);
-  /// Returns until when the write may wait.
-  Instant add_new(const PendingWrite& write, Failures& overload, Duration delay);
-  void clear_mark(const Sender& sender);
-  void note_failure(const PendingWrite& write, Instant now);
+  static void set_mark(const PendingWrite& write, const Failures& failures);
+  /// For a write that has just entered an overloaded line. True if enough others wait.
+  bool is_surplus(const PendingWrite& write, Failures& overload);
   WaitingCalls<Item>::Iterator choose(Instant now);
   WaitingCalls<Item>::Iterator choose_in(const std::list<uint64_t>& line);
   PendingWrite remove(WaitingCalls<Item>::Iterator it);

@@ -140,6 +140,7 @@ void LocalMember::connect_storage(NodeCallbacks& callbacks) {
   };
 
   callbacks.check_state = executor.check_state;
+  callbacks.cancel_check = [&executor] { executor.release_engine([] {}); };
   callbacks.defragment = executor.defragment;
   callbacks.run_read_task = [this, &executor](ReadTask task) {
     const bool is_long = task.is_long();

@@ -2,6 +2,8 @@
 
 #include <utility>
 
+#include "raft/base/yield.h"
+
 namespace rallypoint::server {
 
 watch::StreamId WatchStreams::open(Call call) {
@@ -30,7 +32,12 @@ void WatchStreams::send_away(Call call, const mvcc::Keyspace& keyspace, const mv
 }
 
 void WatchStreams::flush(Replies& replies, Freshness freshness) {
+  // One event can go to very many streams. A net loop on this thread sends each portion in the next yield.
+  constexpr size_t kStreamsPerPortion = 1024;
+  size_t streams = 0;
   for (watch::StreamOutput& output : hub_.take_output()) {
+    if (++streams % kStreamsPerPortion == 0) replies.flush();
+    yield_point();
     const auto it = call_of_stream_.find(output.stream);
     if (it == call_of_stream_.end()) continue;
     WatchParts parts;

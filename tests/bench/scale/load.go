@@ -97,20 +97,6 @@ func fill(m *member) []int64 {
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1e3 }
 
-// measureOwnPauses records how late a sleeping goroutine wakes. Each measured time can have that error.
-func measureOwnPauses() *latencies {
-	const interval = 5 * time.Millisecond
-	pauses := &latencies{}
-	go func() {
-		for {
-			due := time.Now().Add(interval)
-			time.Sleep(interval)
-			pauses.add(time.Since(due))
-		}
-	}()
-	return pauses
-}
-
 // latencies counts times in buckets that grow by 2 %, from 1 µs to several minutes.
 type latencies [1000]atomic.Int64
 

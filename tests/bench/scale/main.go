@@ -51,6 +51,10 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == "table" {
 		os.Exit(runTable(os.Args[2:]))
 	}
+	if len(os.Args) == 3 && os.Args[1] == "probe" {
+		putUntilEndOfInput(os.Args[2])
+		return
+	}
 	if len(os.Args) == 3 && os.Args[1] == "samples" {
 		writeSamples(os.Args[2])
 		return

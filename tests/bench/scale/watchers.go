@@ -6,7 +6,9 @@ package main
 
 import (
 	"fmt"
-	"runtime/debug"
+	"io"
+	"os"
+	"os/exec"
 	"sync/atomic"
 	"time"
 )
@@ -15,25 +17,51 @@ const (
 	watcherConnections = 100
 	creationWait       = "longest wait of a put during creation, ms"
 	closingWait        = "longest wait of a put during closing, ms"
-	ownPause           = "longest pause of the load program, ms"
 )
 
-// longestPut makes puts while `work` runs. The wait of a put includes its retries.
-func longestPut(c *client, work func()) (longest time.Duration) {
+// putUntilEndOfInput runs in a process of its own, because the goroutines that send the burst would delay it. It
+// prints a line after its first put, and the longest wait at the end. The wait of a put includes its retries.
+func putUntilEndOfInput(address string) {
 	const pause = 5 * time.Millisecond // So the puts take little of the member's time.
 	var isDone atomic.Bool
-	wait := inBackground(func() {
-		for ; !isDone.Load(); time.Sleep(pause) {
-			began, request := time.Now(), keyed("/probe").bytes(2, randomValue(256))
-			if !waitFor(*patience, func() bool { return c.tryInTime("KV/Put", request) != nil }) {
-				must(fmt.Errorf("no put has succeeded for %v", *patience))
-			}
-			longest = max(longest, time.Since(began))
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		isDone.Store(true)
+	}()
+	c, longest := dial(address), time.Duration(0)
+	put := func() {
+		request := keyed("/probe").bytes(2, randomValue(256))
+		if !waitFor(*patience, func() bool { return c.tryInTime("KV/Put", request) != nil }) {
+			must(fmt.Errorf("no put has succeeded for %v", *patience))
 		}
-	})
+	}
+	put()
+	fmt.Println(0)
+	for ; !isDone.Load(); time.Sleep(pause) {
+		began := time.Now()
+		put()
+		longest = max(longest, time.Since(began))
+	}
+	fmt.Println(int64(longest))
+}
+
+// longestPut makes puts at the member while `work` runs.
+func longestPut(m *member, work func()) (longest time.Duration) {
+	program, err := os.Executable()
+	must(err)
+	probe := exec.Command(program, "probe", m.address)
+	input, err := probe.StdinPipe()
+	must(err)
+	output, err := probe.StdoutPipe()
+	must(err)
+	must(probe.Start())
+	_, err = fmt.Fscanln(output, &longest)
+	must(err)
 	work()
-	isDone.Store(true)
-	wait()
+	must(input.Close())
+	_, err = fmt.Fscanln(output, &longest)
+	must(err)
+	must(probe.Wait())
 	return longest
 }
 
@@ -75,13 +103,13 @@ func runWatcherBurst() {
 	for i := range links {
 		links[i], requests[i] = dial(m.address), watchRequests(i)
 	}
-	debug.SetGCPercent(-1) // A collection would delay the puts, and little is allocated from here on.
+	time.Sleep(5 * time.Second) // New members fill their next log file, which delays syncs.
 	c, usualCores := m.client(0), 0.0
-	longestPut(c, func() { usualCores = m.coresUsed(time.Second) })
-	firstTerm, heapMB, pauses := c.status().term, m.heapMB(), measureOwnPauses()
+	longestPut(m, func() { usualCores = m.coresUsed(time.Second) })
+	firstTerm, heapMB := c.status().term, m.heapMB()
 
 	began := time.Now()
-	report(creationWait, milliseconds(longestPut(c, func() {
+	report(creationWait, milliseconds(longestPut(m, func() {
 		spread(len(links), len(links), func(i int) {
 			links[i].openWith("Watch/Watch", requests[i], &stream{onEnd: seen.countEnd, onMessage: seen.count})
 		})
@@ -95,12 +123,11 @@ func runWatcherBurst() {
 	report("bytes of heap per watcher", (m.heapMB()-heapMB)*1e6/float64(*count))
 
 	began = time.Now()
-	report(closingWait, milliseconds(longestPut(c, func() {
+	report(closingWait, milliseconds(longestPut(m, func() {
 		for _, link := range links {
 			link.close()
 		}
 		report("seconds of closing", m.waitUntilQuiet(usualCores).Sub(began).Seconds())
 	})))
 	report("elections", float64(c.status().term-firstTerm))
-	report(ownPause, pauses.milliseconds(1))
 }

@@ -207,6 +207,30 @@ TEST_F(Compression, WorkThatFreesSpaceDecompressesNothing) {
   EXPECT_LT(blob_bytes(false), kFileBytes / 10);
 }
 
+TEST_F(Compression, DeletesFreeAFullDiskWhileADowngradeWaitsForRoom) {
+  constexpr int kFiles = 40;
+  start_compressing();
+  Random random(1);
+  for (int file = 0; file < kFiles; ++file) {
+    for (int row = 0; row < kRows; ++row) {
+      std::string value(kValueBytes, 0);
+      for (size_t i = 0; i < kValueBytes / 2; ++i) value[i] = static_cast<char>(random.next());
+      put(key_of(file, row), value);
+    }
+    ASSERT_TRUE(engine_->flush().is_ok());
+  }
+  set_room(0);
+  stop_compressing();
+  ASSERT_TRUE(reclaim_until([&] { return missing_room() != 0; }));
+  const uint64_t before = blob_bytes(true) + blob_bytes(false);
+  WriteBatch deletes;
+  for (int row = 0; row < kFiles * kRows; ++row)
+    if (row % 10 != 0) deletes.erase(key_of(0, row));
+  ASSERT_TRUE(engine_->write(deletes).is_ok());
+  ASSERT_TRUE(engine_->flush().is_ok());
+  EXPECT_TRUE(reclaim_until([&] { return blob_bytes(true) + blob_bytes(false) < before / 2; }));
+}
+
 TEST_F(Compression, WaitsForAViewThatKeepsReplacedValues) {
   start_compressing();
   write_file(0);

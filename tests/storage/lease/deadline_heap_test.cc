@@ -41,7 +41,7 @@ TEST(DeadlineHeap, DoesWhatAScanWouldDo) {
         case 2: heap.erase(thing); break;
         case 3:
           thing.due = due;
-          heap.set(thing, {due});
+          heap.schedule(thing, {due});
           break;
       }
       std::pair first(INT64_MAX, 0);

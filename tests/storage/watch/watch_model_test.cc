@@ -53,7 +53,7 @@ class WatchModel {
                                .catch_up_bytes = 50 + random_.below(1000),
                                .stream_bytes_max = 500 + random_.below(5000),
                                .watchers_per_stream_max = 12,
-                               .sweep_steps = seed % 2 == 0 ? 512 : 1 + seed % 5}) {
+                               .walk_steps = seed % 2 == 0 ? 512 : 1 + seed % 5}) {
     store_.held = true;
   }
 

@@ -89,7 +89,7 @@ groups:
       # larger than the reserve at which members refuse growth.
       - alert: RallypointDiskAlmostFull
         expr: >-
-          rallypoint_disk_free_bytes{job="rallypoint"} - 2 * rallypoint_db_bytes{job="rallypoint"}
+          rallypoint_disk_free_bytes{job="rallypoint"} - 2 * etcd_mvcc_db_total_size_in_bytes{job="rallypoint"}
           - clamp_max(0.15 * rallypoint_disk_size_bytes{job="rallypoint"}, 2 ^ 30) < 0
         for: 1m
         labels: {severity: critical}

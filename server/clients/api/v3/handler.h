@@ -63,7 +63,7 @@ class V3Handler : public RpcHandler {
   }
   /// The backend forgets the call, if there is one.
   void cancel_call() {
-    if (call_stands_) rpc_.submit(CancelCall{.call = rpc_.call(), .is_write = awaits_ == Awaits::kWrite});
+    if (call_stands_) rpc_.submit(CancelCall{rpc_.call()});
     call_stands_ = false;
   }
 

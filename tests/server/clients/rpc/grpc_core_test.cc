@@ -172,11 +172,21 @@ TEST(InputPacer, SlowsAFloodOnlyWhileOthersAreActive) {
   EXPECT_EQ(pacer.next_turn(2, later).pause.us, 0);
 }
 
-TEST(InputPacer, LeavesARefusedFloodToTheNode) {
+TEST(InputPacer, LeavesAnOverloadedConnectionToTheNode) {
   InputPacer pacer;
-  pacer.on_overload();
+  pacer.set_overloaded(true);
   EXPECT_FALSE(pacer.must_share(1, Instant{1}));
-  EXPECT_TRUE(pacer.must_share(2, Instant{1} + InputPacer::kFloodMemory));
+  pacer.set_overloaded(false);
+  EXPECT_TRUE(pacer.must_share(2, Instant{2}));
+}
+
+TEST(InputPacer, IsBehindUntilTheSocketIsEmpty) {
+  InputPacer pacer;
+  const Instant later = Instant{1} + InputPacer::kBehindAfter;
+  EXPECT_FALSE(pacer.is_behind(Instant{1}));
+  EXPECT_TRUE(pacer.is_behind(later));
+  pacer.on_drained();
+  EXPECT_FALSE(pacer.is_behind(later));
 }
 
 TEST(InputPacer, RemembersAFloodBetweenBurstsButDoesNotAddUpSmallOnes) {

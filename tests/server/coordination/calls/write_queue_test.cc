@@ -128,6 +128,58 @@ TEST_F(OverloadedMember, ALastingOverloadServesTheNewestWritesAndDelaysNoOthers)
   EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
 }
 
+TEST_F(OverloadedMember, ABurstSucceedsRightAfterOtherWritesHaveRunOutOfTime) {
+  send(flood, 5200);
+  run(5100);
+  ASSERT_GE(flood.refused, WriteQueue::kLineFailures);
+  flood = {};
+  send(flood, 3000);
+  run(3100);
+  EXPECT_EQ(flood.applied.size(), 3000U);
+}
+
+TEST_F(OverloadedMember, CancellationsInAnOutageFailNoLaterWrite) {
+  is_stalled = true;
+  send(flood, 1000);
+  run(1500);
+  for (uint64_t token = 900; token < 950; ++token)
+    ASSERT_TRUE(proposals.withdraw({nullptr, token}, Proposals::Kind::kV3));
+  run(1200, 1);
+  is_stalled = false;
+  run(2000);
+  EXPECT_EQ(flood.applied.size(), 1070U);
+}
+
+TEST_F(OverloadedMember, AConnectionWhoseAnswersComeTooLateLosesTheBacklogOfItsSocket) {
+  send(flood, 20);
+  run(2);
+  FloodMark& mark = *accounts[1000].flood_mark();
+  for (uint64_t token = 2; token < 2 + WriteQueue::kLineFailures; ++token) {
+    EXPECT_FALSE(mark.is_set());
+    EXPECT_FALSE(proposals.withdraw({nullptr, token}, Proposals::Kind::kV3));
+  }
+  EXPECT_TRUE(mark.is_set());
+  send(flood, 1);
+  EXPECT_EQ(flood.refused, 0U);
+  mark.set_is_behind(true);
+  send(flood, 1);
+  EXPECT_EQ(flood.refused, 1U);
+  run(1100);
+  EXPECT_FALSE(mark.is_set());
+}
+
+TEST_F(OverloadedMember, TheNextConnectionOfAnAccountInheritsNoOverload) {
+  flood.timeout = Duration::seconds(1);
+  run(4000, 30);
+  ASSERT_GT(flood.refused, 1000U);
+  accounts[1000].flood_mark()->on_closed();
+  run(300);
+  flood = {.timeout = Duration::seconds(1)};
+  run(300, 30);
+  run(1000);
+  EXPECT_EQ(flood.applied.size(), 900U);
+}
+
 TEST_F(OverloadedMember, AWriteThatItsClientWouldRepeatKeepsItsWholeTime) {
   flood = {.timeout = Duration::seconds(1), .traits = {.is_retried = true}};
   run(5000, 30);

@@ -8,7 +8,7 @@
 namespace rallypoint::watch {
 namespace {
 
-class WatchSweeps : public ::testing::Test {
+class WatchWalks : public ::testing::Test {
  protected:
   static constexpr size_t kWatchers = 1000, kSteps = 64;
 
@@ -33,10 +33,10 @@ class WatchSweeps : public ::testing::Test {
     store.hub.state_replaced(*store.keyspace, store.header, store.now);
   }
 
-  testing::Store store{{.progress_every = Duration::seconds(10), .sweep_steps = kSteps}};
+  testing::Store store{{.progress_every = Duration::seconds(10), .walk_steps = kSteps}};
 };
 
-TEST_F(WatchSweeps, AClosedStreamIsSilentAtOnceAndFreedInSlices) {
+TEST_F(WatchWalks, AClosedStreamIsSilentAtOnceAndFreedInSlices) {
   watch_many();
   store.hub.close(1);
   EXPECT_EQ(store.hub.streams(), 0U);
@@ -48,7 +48,7 @@ TEST_F(WatchSweeps, AClosedStreamIsSilentAtOnceAndFreedInSlices) {
   EXPECT_EQ(store.hub.slow_watchers(), 0U);
 }
 
-TEST_F(WatchSweeps, ClosedWatchersDoNotPileUpWithoutSlices) {
+TEST_F(WatchWalks, ClosedWatchersDoNotPileUpWithoutSlices) {
   for (int round = 0; round < 20; ++round) {
     for (size_t i = 0; i < kWatchers; ++i) store.watch(1, {.key = "a"});
     store.hub.close(1);
@@ -56,7 +56,7 @@ TEST_F(WatchSweeps, ClosedWatchersDoNotPileUpWithoutSlices) {
   EXPECT_LT(store.hub.watchers(), 2 * kWatchers);
 }
 
-TEST_F(WatchSweeps, AStreamIsSentAwayAfterItsLastNote) {
+TEST_F(WatchWalks, AStreamIsSentAwayAfterItsLastNote) {
   watch_many();
   store.watch(2, {.key = "a"});
   store.told();
@@ -69,7 +69,7 @@ TEST_F(WatchSweeps, AStreamIsSentAwayAfterItsLastNote) {
   EXPECT_THAT(store.hub.take_notified(), ::testing::ElementsAre(1));
 }
 
-TEST_F(WatchSweeps, NotesComeInSlicesAndCompactionsShareThem) {
+TEST_F(WatchWalks, NotesComeInSlicesAndCompactionsShareThem) {
   watch_many(/*wants_notes=*/true);
   store.pass(11);
   store.tick();
@@ -85,7 +85,7 @@ TEST_F(WatchSweeps, NotesComeInSlicesAndCompactionsShareThem) {
   EXPECT_LE(told.at("@49"), 2 * kWatchers);
 }
 
-TEST_F(WatchSweeps, NoEventReachesAWatcherThatIsYetToBeCancelled) {
+TEST_F(WatchWalks, NoEventReachesAWatcherThatIsYetToBeCancelled) {
   watch_many();
   store.watch(1, {.key = "b"});
   store.told();
@@ -98,7 +98,20 @@ TEST_F(WatchSweeps, NoEventReachesAWatcherThatIsYetToBeCancelled) {
             (std::map<std::string, size_t>{{"canceled @2: denied", kWatchers - at_once}, {"@2 b=1!", 1}}));
 }
 
-TEST_F(WatchSweeps, NoWatcherSkipsTheEventsOfTwoSnapshots) {
+TEST_F(WatchWalks, ASecondChangeOfRightsReachesTheWatchersThatTheFirstHasPassed) {
+  watch_many();
+  const auto cancel_for = [&](const std::string& reason) {
+    const auto reason_for = [reason](std::string_view, std::string_view) { return reason; };
+    store.hub.cancel_if(1, reason_for, *store.keyspace, store.header, store.now);
+  };
+  cancel_for("");
+  store.turn();
+  cancel_for("denied");
+  store.put("a", "secret");
+  EXPECT_EQ(count_told(), (std::map<std::string, size_t>{{"canceled @2: denied", kWatchers}}));
+}
+
+TEST_F(WatchWalks, NoWatcherSkipsTheEventsOfTwoSnapshots) {
   watch_many();
   install_snapshot_with("1");
   EXPECT_LT(store.hub.slow_watchers(), kSteps);
@@ -108,7 +121,7 @@ TEST_F(WatchSweeps, NoWatcherSkipsTheEventsOfTwoSnapshots) {
   EXPECT_EQ(count_told(), (std::map<std::string, size_t>{{"@4 a=1! a=2 a=3", kWatchers}, {"@4", 1}}));
 }
 
-TEST_F(WatchSweeps, AnEventAfterASnapshotFollowsThoseInIt) {
+TEST_F(WatchWalks, AnEventAfterASnapshotFollowsThoseInIt) {
   watch_many();
   install_snapshot_with("1");
   store.ask_progress(1);
