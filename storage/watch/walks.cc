@@ -73,7 +73,7 @@ class WatchHub::State::Walker {
       spend(1);
       if (state_.steps_left == 0) break;
     }
-    return bucket == table.buckets();
+    return bucket >= table.buckets();
   }
 
   bool visit_streams(Walk& walk) {

@@ -220,7 +220,8 @@ TEST_F(WriteStall, AFlushFromBeforeAPauseLeavesNoDelay) {
   const auto flushed = std::async(std::launch::async, [&] { write_table(*db); });
   flush->held.get_future().wait();
   const RocksFlushTimer timer;
-  const RocksReclaimer reclaimer(*db, guard, timer);
+  RocksCompression compression(*db, /*is_on=*/false);
+  const RocksReclaimer reclaimer(*db, guard, compression, timer);
   while (is_delayed(*db)) std::this_thread::sleep_for(std::chrono::milliseconds(5));
   flush->released.set_value();
   flushed.wait();
@@ -235,7 +236,8 @@ TEST_F(WriteStall, WritesGoOnIfTheEndOfAPauseWaitsBehindADelayedWrite) {
   const auto flush = std::make_shared<HeldFlush>();
   const auto db = open_with_slowest_writes(directory, guard, flush);
   const RocksFlushTimer timer;
-  const RocksReclaimer reclaimer(*db, guard, timer);
+  RocksCompression compression(*db, /*is_on=*/false);
+  const RocksReclaimer reclaimer(*db, guard, compression, timer);
   while (is_delayed(*db)) std::this_thread::sleep_for(std::chrono::milliseconds(5));
 
   // Two memtables that wait for their flushes keep these writes in RocksDB's queue until the pause has ended.
@@ -271,7 +273,8 @@ TEST_F(WriteStall, WritesGoOnIfAPauseWaitsBehindADelayedWrite) {
   write_table(*db, /*waits=*/false);
   LargeWrites writes(*db);
   const RocksFlushTimer timer;
-  const RocksReclaimer reclaimer(*db, guard, timer);
+  RocksCompression compression(*db, /*is_on=*/false);
+  const RocksReclaimer reclaimer(*db, guard, compression, timer);
   wait_for_pause(*db, true);
   // The first flush began before the pause, so its end delays the writes.
   flush->released.set_value();
