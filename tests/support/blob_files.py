@@ -36,3 +36,11 @@ def blob_bytes(node: Node) -> int:
     with contextlib.suppress(FileNotFoundError):
         return sum(path.stat().st_size for path in node.data_dir.glob("state/state-*/*.blob"))
     return blob_bytes(node)
+
+
+def has_switched_to_compression(data_dir: pathlib.Path) -> bool:
+    """A new member makes that switch on a thread of its own, which opens files just after it is ready."""
+    with contextlib.suppress(FileNotFoundError):  # RocksDB replaces these files.
+        options = [path.read_text() for path in data_dir.glob("state/*/OPTIONS-*") if not path.suffix]
+        return any("blob_compression_type=kLZ4Compression" in text for text in options)
+    return False

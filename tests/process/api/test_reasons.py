@@ -61,6 +61,7 @@ def test_a_waiting_member_reports_its_state(make_cluster: MakeCluster) -> None:
         assert role in wait_for_status(node.start(), "the first start waits until")
         client = Grpc(node.client_port)
         condition = client.call("Maintenance/Status", {"with_condition": True})["condition"]
+        condition.pop("disk_bytes", None)  # A member with restored data has a size.
         assert condition == {"state": state, "reasons": ["NO_LEADER", "AWAITS_FOUNDERS"]}
         assert "condition" not in client.call("Maintenance/Status")
         assert "condition" not in cli_of(node)("status", "-w", "json")[1]

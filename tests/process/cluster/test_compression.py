@@ -14,12 +14,7 @@ from restores import alone, restore
 from v3 import V3
 
 VALUE_BYTES = 200_000
-
-
-@pytest.fixture(autouse=True)
-def needs_rallypoint(own: bool) -> None:
-    if not own:
-        pytest.skip("etcd does not compress")
+pytestmark = pytest.mark.usefixtures("only_own")
 
 
 def cli_of(node: Node) -> Cli:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from blob_files import has_switched_to_compression
 from cluster import MakeCluster, Node, is_static, slowness, wait_for
 from containers import NameServer, Root
 
@@ -208,6 +209,7 @@ def test_two_peer_ports_pause_while_descriptors_are_exhausted(make_cluster: Make
     addresses = [(host, node.peer_port) for host in ("127.0.0.1", "127.0.0.2")]
     node.more_arguments = ["--listen-peer-urls", ",".join(f"http://{host}:{port}" for host, port in addresses)]
     node.start().wait_healthy()
+    wait_for("the switch to compression", lambda: has_switched_to_compression(node.data_dir), 30)
     limits = resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE)
     resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, (3, limits[1]))
     with socket.create_connection(addresses[0]), socket.create_connection(addresses[1]):

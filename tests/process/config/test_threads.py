@@ -7,6 +7,8 @@ import subprocess
 from typing import Any
 
 import pytest
+from blob_files import has_switched_to_compression
+from cluster import wait_for
 
 
 def thread_count(node: Any) -> int:
@@ -19,6 +21,7 @@ def test_the_loops_get_their_own_threads_from_three_on(make_cluster: Any) -> Non
         node = make_cluster(1, f"--threads={threads}").nodes[0]
         node.wait_logged(f" threads={threads} loops={loops} ")
         assert node.put("/key", "value").status == 201
+        wait_for("the switch to compression", lambda node=node: has_switched_to_compression(node.data_dir), 30)
         counts[threads] = thread_count(node)
     assert counts[2] < counts[3] < counts[8]
 

@@ -291,6 +291,7 @@ def test_nothing_advises_to_recover_from_a_member_that_a_restore_left_out(cluste
     assert "recover" not in wait_for_reason(forgotten, "To finish that restore")
     assert "recover" not in wait_for_status(forgotten, "To finish that restore")
     cli = Cli(cluster.binary, forgotten.client_url)
+    wait_for("news of both restored members", lambda: "no answer from" not in cli("doctor")[1], 30)
     findings = cli("doctor")[1]
     assert "To finish that restore" in findings and "recover" not in findings and "Start it" not in findings
     code, plan, _ = cli("recover", "--data-dir", str(forgotten.data_dir))
