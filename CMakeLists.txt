@@ -231,7 +231,7 @@ set_source_files_properties(server/clients/rpc/early_listen.cc PROPERTIES SKIP_U
 # These hold planted bugs (raft/base/server_bug.h). The simulation compiles them anew, so nothing else may be in their objects.
 set(RALLY_SERVER_BUG_SOURCES server/node/requests/requests.cc server/common/threads/log_loop.cc server/training/calls/agent_liveness.cc server/coordination/lease_coordinator.cc server/node/time_keeper.cc
   server/node/requests/access_gate.cc server/state/access_rules.cc server/state/kept_answers.cc server/state/sessions.cc server/state/v3_state.cc
-  storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc
+  storage/watch/watch_hub.cc storage/watch/catch_up.cc storage/watch/walks.cc storage/lease/lessor.cc rendezvous/run/run_answers.cc rendezvous/run/run_events.cc
   rendezvous/run/run_agents.cc rendezvous/run/run_budget.cc rendezvous/run/run_newcomers.cc rendezvous/run/run_seating.cc
   server/training/calls/rally_requests.cc storage/mvcc/keyspace_range.cc storage/wal/wal_recovery.cc storage/snapshot/state_directory.cc
   server/coordination/member_requests.cc server/node/snapshot_retry.cc server/state/write_cost.cc server/common/threads/snapshotter.cc server/node/requests/readiness.cc
