@@ -3,14 +3,14 @@
 #
 # The client library becomes a part of other projects, so it asks only for the CMake and the C++ that its first release did.
 cmake_minimum_required(VERSION 3.25)
-project(rallypoint VERSION 0.4.0 LANGUAGES CXX)
+project(rallypoint VERSION 0.5.0 LANGUAGES CXX)
 
 set(CMAKE_CXX_STANDARD 23)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)
 set(CMAKE_CXX_SCAN_FOR_MODULES OFF)  # Newer CMake would preprocess each source twice.
 
-# Other projects get only the client library (client/README.md).
+# Other projects get only the client library (docs/clients/cpp.md).
 include(CMakeDependentOption)
 cmake_dependent_option(RALLY_CLIENT_ONLY "build only rallypoint::client, which needs no RocksDB or jemalloc" OFF PROJECT_IS_TOP_LEVEL ON)
 option(RALLY_INSTALL "build rallypoint::client, and let 'cmake --install' install it and the server" ${PROJECT_IS_TOP_LEVEL})
@@ -22,7 +22,7 @@ endif()
 cmake_minimum_required(VERSION 4.4)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_LESS 16)
   message(FATAL_ERROR "The server needs GCC 16, and ${CMAKE_CXX_COMPILER} is GCC ${CMAKE_CXX_COMPILER_VERSION}. "
-    "If you have installed GCC 16 since the last build, remove ${CMAKE_BINARY_DIR}. Otherwise see deploy/BUILDING.md.")
+    "If you have installed GCC 16 since the last build, remove ${CMAKE_BINARY_DIR}. Otherwise see docs/operations/build.md.")
 endif()
 
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)

@@ -1,4 +1,4 @@
-# Three members on one machine, without TLS or users. Load the image first (INSTALL.md), then:
+# Three members on one machine, without TLS or users. Load the image first (docs/operations/install.md), then:
 #   docker compose -f deploy/compose.yaml up --wait
 #   docker compose -f deploy/compose.yaml exec n1 rallypoint status
 # This machine reaches them at 127.0.0.1:2379, 2381 and 2383, and other services at n1:2379, n2:2379 and n3:2379.
@@ -6,7 +6,7 @@
 name: rallypoint
 
 x-member: &member
-  image: ${RALLYPOINT_IMAGE:-localhost/rallypoint:0.4.0}
+  image: ${RALLYPOINT_IMAGE:-localhost/rallypoint:0.5.0}
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]

@@ -1,4 +1,4 @@
-# Finds the server's libraries, and makes a target rally_NAME for each. deploy/BUILDING.md states the supported versions.
+# Finds the server's libraries, and makes a target rally_NAME for each. docs/reference/builds.md states the supported versions.
 #
 # With RALLY_STATIC the product is one file, and a start does not wait for the dynamic loader, which took most of it
 # (server/clients/rpc/early_listen.h). Debian's CMake packages name shared libraries, so the archives are listed here.

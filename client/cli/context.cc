@@ -70,7 +70,8 @@ constexpr std::pair<Reason, std::string_view> kRemedies[] = {
      "{0}key."},
     {Reason::kNoSpace,
      "The quota is full, or the disks that `rallypoint status` names. "
-     "Delete unneeded keys, then run `rallypoint compact <revision>`. The alarm clears itself; see deploy/QUOTAS.md."},
+     "Delete unneeded keys, then run `rallypoint compact <revision>`. The alarm clears itself; "
+     "see docs/operations/full-disk.md."},
     {Reason::kCompacted, "The history of that revision was discarded. Use a newer revision."},
     {Reason::kFutureRevision, "`rallypoint get anything -w json` shows the current revision."},
     {Reason::kLeaseNotFound, "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},

@@ -159,7 +159,7 @@ std::vector<Command> doctor_commands() {
   return {
       {"doctor", "", "Checks the cluster and says what to fix.",
        "One endpoint is enough, and it needs no quorum. The exit code is 0 if all is ok or only a note, 7 "
-       "with a warning, 8 with an error, and 1 if no member has answered. deploy/reference/CHECKS.md "
+       "with a warning, 8 with an error, and 1 if no member has answered. docs/reference/checks.md "
        "lists the checks with their thresholds.",
        "rallypoint doctor\nrallypoint doctor --ignore=tls,users -w json\nrallypoint doctor --bundle "
        "report.txt",

@@ -1,5 +1,5 @@
 // The report of a job: all that the console's job page shows, as text for a log and as JSON for a file.
-// client/python/REPORTS.md describes both. server/clients/console/web/api/saved.ts reads the JSON. Pure.
+// docs/reference/job-output.md describes both. server/clients/console/web/api/saved.ts reads the JSON. Pure.
 #pragma once
 
 #include <string>

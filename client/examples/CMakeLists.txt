@@ -1,4 +1,4 @@
-# A project that uses the installed client library. Copy this folder, and build it as client/README.md describes.
+# A project that uses the installed client library. Copy this folder, and build it as docs/clients/cpp.md describes.
 cmake_minimum_required(VERSION 3.25)
 project(rallypoint_examples CXX)
 

@@ -1,5 +1,5 @@
 // The light API: keys, transactions, watches, leases, locks and elections, without Boost or protobuf in its
-// headers. Programs include <rallypoint.h>, and client/README.md is the manual.
+// headers. Programs include <rallypoint.h>, and docs/clients/cpp.md is the manual.
 //
 // Objects. Each class is a thread-safe handle. Copies share one object, which ends with the last copy and
 // keeps its client alive until then. A callback that captures a copy of its own handle keeps the object for

@@ -1,4 +1,4 @@
-# rallypoint::client, the library that other projects install and link. client/README.md shows each way to use it.
+# rallypoint::client, the library that other projects install and link. docs/clients/cpp.md shows each way to use it.
 #
 # It has the sources of the server's own client libraries, but its copy of etcd's protos is in the package
 # rallypoint.*. So neither its descriptors nor its C++ symbols conflict with a program's own copy of these protos.
@@ -63,7 +63,8 @@ foreach(pattern IN ITEMS client/*.h client/channel/*.h client/light/*.h client/l
   get_filename_component(folder ${pattern} DIRECTORY)
   install(FILES ${headers} DESTINATION ${installed_headers}/${folder})
 endforeach()
-install(FILES ${root}/LICENSE ${root}/client/README.md DESTINATION ${CMAKE_INSTALL_DATADIR}/doc/rallypoint)
+install(FILES ${root}/LICENSE DESTINATION ${CMAKE_INSTALL_DATADIR}/doc/rallypoint)
+install(FILES ${root}/docs/clients/cpp.md RENAME README.md DESTINATION ${CMAKE_INSTALL_DATADIR}/doc/rallypoint)
 
 set(config_folder ${CMAKE_INSTALL_LIBDIR}/cmake/rallypoint)
 write_basic_package_version_file(rallypoint-config-version.cmake COMPATIBILITY SameMajorVersion)

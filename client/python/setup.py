@@ -1,5 +1,5 @@
 """Builds the package. The C++ library and the server come from the repository's CMake build (preset release or conda), whose sources an
-sdist carries along. RALLYPOINT_BUILD=folder takes them from a build that exists. INSTALL.md describes each way."""
+sdist carries along. RALLYPOINT_BUILD=folder takes them from a build that exists. docs/training/install.md describes each way."""
 import pathlib
 import sys
 

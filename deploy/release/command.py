@@ -30,7 +30,7 @@ TIME_WITHOUT_GIT = 1_700_000_000
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="deploy/package",
-        description="Builds the files of a release, on Debian 12 for x86-64. See deploy/INSTALL.md.",
+        description="Builds the files of a release, on Debian 12 for x86-64. See docs/operations/install.md.",
         epilog="CMAKE_BUILD_PARALLEL_LEVEL limits the jobs. SOURCE_DATE_EPOCH replaces the commit's time in archives.",
     )
     add = parser.add_argument

@@ -229,12 +229,14 @@ struct ReleaseVersion {
   std::string_view release;
   ClusterVersion version;  ///< the newest one that the release knows
 };
-/// deploy/UPGRADES.md shows this table. Commit 88545e8 also calls itself 0.1.0, and knows version 4.
-inline constexpr std::array<ReleaseVersion, 4> kReleaseVersions{{
+/// docs/reference/compatibility.md shows this table.
+/// Commit 88545e8 also calls itself 0.1.0, and knows version 4.
+inline constexpr std::array<ReleaseVersion, 5> kReleaseVersions{{
     {"0.1.0", ClusterVersion::k1},
     {"0.2.0", ClusterVersion::k5},
     {"0.3.0", ClusterVersion::k6},
     {"0.4.0", ClusterVersion::k7},
+    {"0.5.0", ClusterVersion::k8},
 }};
 
 /// "2.0", as it is named in calls of etcd's API, where versions have a dot.

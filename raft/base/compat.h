@@ -1,6 +1,6 @@
 // Compat: the value of --compat and RALLYPOINT_COMPAT, in the command line and in a member. It names the
 // release that the user's scripts were written for, and restores what later releases have changed for them.
-// deploy/UPGRADES.md lists those changes.
+// docs/reference/compatibility.md lists those changes.
 //
 // The values are ordered, because an older release includes the later ones:
 //

@@ -1,5 +1,5 @@
 // Reads and writes sizes, times and counts as people type them. All options, variables, files and commands
-// use these parsers. deploy/LIMITS.md lists the forms.
+// use these parsers. docs/reference/limits.md lists the forms.
 //
 // The Python package and the chart cannot call this code. tests/raft/base/testdata/quantities.txt has the
 // examples that all three must read alike.

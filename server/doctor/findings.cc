@@ -90,8 +90,8 @@ std::string count_text(uint64_t count, const std::string& noun) {
 }
 
 // The checks in the order of their output. Scripts depend on the names.
-// deploy/reference/generate makes CHECKS.md from the comments. It replaces a name in braces by the value of
-// that constant, so the manual has the thresholds that the checks use.
+// deploy/reference/generate makes docs/reference/checks.md from the comments. It replaces a name in braces
+// by the value of that constant, so the manual has the thresholds that the checks use.
 constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     // Checks: All members and endpoints belong to one cluster.
     // Error: The endpoints or the peer URLs lead to different clusters, a member has no cluster yet, a

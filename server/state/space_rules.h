@@ -1,5 +1,5 @@
 // SpaceRules: whether a write fits into the quotas of its prefixes and into the limits of the cluster.
-// deploy/QUOTAS.md states the same rules for users.
+// docs/operations/quotas.md states the same rules for users.
 //
 // It is a short-lived view of the state for one command. The state machine asks it just before it executes a
 // write, so the rules are replicated: a change needs a new cluster version. Below version 5 everything fits.

@@ -81,7 +81,7 @@ Status check_rocks_codec() {
     return Status::ok();
   return Status::failed_precondition(
       "this binary's RocksDB was built without LZ4, which Rallypoint needs for its data. The state is "
-      "unchanged. Use a released binary, or build RocksDB with -DWITH_LZ4=ON; see deploy/BUILDING.md");
+      "unchanged. Use a released binary, or build RocksDB with -DWITH_LZ4=ON; see docs/reference/builds.md");
 }
 
 RocksCompression::RocksCompression(rocksdb::DB& db, bool is_on) : db_(db) {

@@ -4,7 +4,7 @@
     tests/conformance/etcdctl_output.py [ETCDCTL]   # Without a path, etcdctl is built from its Go module.
 
 Each client gets a copy of the same member of ours, and the same commands. ALLOWED has the differences that
-deploy/ETCD.md lists. All others are failures. Other settings: see foreign.py.
+docs/reference/etcd-differences.md lists. All others are failures. Other settings: see foreign.py.
 """
 
 import re

@@ -46,7 +46,7 @@ def node(binary: str) -> Iterator[Path]:
         folder = Path(parent) / "n"
         try:
             subprocess.run([HERE / "node", "up", folder, binary], check=True)
-            load_image(folder, binary, "0.4.0")
+            load_image(folder, binary, "0.5.0")
             yield folder
         finally:
             subprocess.run([HERE / "node", "down", folder], check=True)

@@ -49,7 +49,7 @@ def test_the_chart_takes_over_a_running_statefulset(kube: Namespace, figure: Cal
     with kube.writing() as failures:
         kube.follow("Move a StatefulSet of your own to the chart", values)
         kube.wait_for_members(3)
-    assert {pod["spec"]["containers"][0]["image"] for pod in kube.pods().values()} == {f"{IMAGE}:0.4.0"}
+    assert {pod["spec"]["containers"][0]["image"] for pod in kube.pods().values()} == {f"{IMAGE}:0.5.0"}
     assert failures.client == []
     # The old release cuts the open connections at its end, which only a client that repeats its call hides.
     figure(f"{len(failures.http)} of {kube.calls} calls failed, all of plain HTTP")

@@ -27,7 +27,7 @@ def test_archive_has_a_stripped_program_whose_symbols_are_apart(packed: Packed, 
     assert ".symtab" not in output("readelf", "--sections", program)
     assert (folder / "completions/rallypoint.bash").read_text() == output(binary, "completion", "bash")
     assert {"libssl", "librocksdb", "libc6", "Apache-2.0"} <= set(os.listdir(folder / "licenses"))
-    assert (folder / "LICENSE").is_file() and (folder / "manual/INSTALL.md").is_file()
+    assert (folder / "LICENSE").is_file() and (folder / "manual/operations/install.md").is_file()
     for page in [folder / "README.md", *folder.glob("manual/**/*.md")]:
         for link in re.findall(r"\]\(([^):#\s]+)[)#]", page.read_text()):  # A C++ lambda has a space.
             assert (page.parent / link).is_file(), page

@@ -19,7 +19,7 @@ VERSION = re.findall(r"project\(rallypoint VERSION (\S+)", (REPOSITORY / "CMakeL
         ("deploy/helm/rallypoint/Chart.yaml", "(?m)^(?:version|appVersion): "),
         ("deploy/compose.yaml", "rallypoint:"),
         ("deploy/Containerfile", "rallypoint[:-]"),
-        ("deploy/INSTALL.md", "(?:rallypoint[:_-]|--version )"),
+        ("docs/operations/install.md", "(?:rallypoint[:_-]|--version )"),
     ],
 )
 def test_file_has_the_version_of_the_project(path: str, prefix: str) -> None:

@@ -47,7 +47,7 @@ else:
 
 _visible.guard_loggers()
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 __all__ = [
     "Aborted",
     "AlreadyExists",

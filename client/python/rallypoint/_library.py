@@ -76,7 +76,7 @@ def _refuse_second_protobuf(path: str) -> None:
     if needed and b"/libabsl_" in mapped and (others := set(re.findall(name, mapped)) - {needed[0]}):
         raise OSError(
             f"{path} needs {needed[0].decode()}, but this process has loaded {min(others).decode()}, and the two do "
-            "not work together; build it with that version, or install a portable wheel (client/python/INSTALL.md)"
+            "not work together; build it with that version, or install a portable wheel (docs/training/install.md)"
         )
 
 
@@ -95,7 +95,7 @@ def _load() -> ctypes.CDLL:
                 ctypes.CDLL(str(runtime / name), mode=ctypes.RTLD_GLOBAL)
             return ctypes.CDLL(path)
         except OSError:
-            raise OSError(f"{error}; install a portable wheel (client/python/INSTALL.md)") from None
+            raise OSError(f"{error}; install a portable wheel (docs/training/install.md)") from None
 
 
 @functools.cache

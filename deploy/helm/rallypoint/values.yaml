@@ -1,4 +1,4 @@
-# deploy/KUBERNETES.md explains how to use these values.
+# docs/operations/helm.md explains how to use these values.
 # Sizes are written like 16Gi, 16GiB or 500 MB, and times like 30s, 10m or 1d12h.
 
 # The number of members: 1, 3 or 5. Going down to 1 takes two upgrades; see extraPods.

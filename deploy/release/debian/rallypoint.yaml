@@ -5,7 +5,7 @@
 #
 # As it is, this file starts a cluster of one member that serves only this machine, on 127.0.0.1:2379.
 # The first start decides the members. So for a cluster of three, fill in the section below BEFORE it.
-# /usr/share/doc/rallypoint/manual/INSTALL.md has the commands for a secured cluster.
+# /usr/share/doc/rallypoint/manual/operations/install.md has the commands for a secured cluster.
 
 data-dir: /var/lib/rallypoint
 

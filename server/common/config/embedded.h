@@ -1,4 +1,4 @@
-// An embedded member is the child of a torchrun agent, and lives for one launch (client/python/EMBEDDED.md).
+// An embedded member is the child of a torchrun agent, and lives for one launch (docs/training/embedded.md).
 // With --embedded, a member differs from others in these ways:
 //
 //   - It ignores signals. It ends with its parent, and then removes its folder

@@ -23,7 +23,7 @@
 
 namespace rallypoint::server {
 
-inline constexpr const char* kRallypointVersion = "0.4.0";
+inline constexpr const char* kRallypointVersion = "0.5.0";
 
 /// A restore raises no revision above this, which leaves room for all later writes.
 inline constexpr uint64_t kBumpedRevisionMax = uint64_t{1} << 62;

@@ -80,7 +80,7 @@ void add_supported_options(std::vector<OptionRow>& table) {
     {"compat", "0.2|0.3|0.4|none", INTO(compat, compat), {"none"},
      "This member treats jobs and the folder member/ as that release did, and reports the same release of "
      "etcd, for programs that rely on it. "
-     "Give all members the same value. deploy/UPGRADES.md lists the differences."},
+     "Give all members the same value. docs/reference/compatibility.md lists the differences."},
     {"etcd-version", "X.Y.Z", INTO(etcd_version, etcd_version), described("3.7.1, or 3.5.33 with --compat"),
      "The release of etcd that this member reports, for clients and scripts that expect a certain one. It "
      "changes nothing else."},

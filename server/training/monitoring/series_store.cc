@@ -8,7 +8,7 @@
 namespace rallypoint::server {
 namespace {
 
-static_assert(sizeof(JobPoint) == 48, "the header and deploy/MONITORING.md state the memory limit");
+static_assert(sizeof(JobPoint) == 48, "the header and the manual state the memory limit");
 
 constexpr int kSeriesJobsMax = 200;
 constexpr int64_t kSeriesPointsMax = 360;

@@ -1,4 +1,4 @@
-"""A nested transaction is answered, or refused before it has any effect (deploy/LIMITS.md)."""
+"""A nested transaction is answered, or refused before it has any effect (docs/reference/limits.md)."""
 
 from collections.abc import Callable
 from typing import Any

@@ -90,7 +90,7 @@ def test_a_system_that_cannot_build_is_sent_to_conda_forge(
 ) -> None:
     # Nothing is offered, so a command that fails to refuse still builds nothing.
     code, out = System(tmp_path, release, {"ninja-build": "(none)"}).run(command)
-    assert code == 1 and reason in out and "deploy/BUILDING.md" in out
+    assert code == 1 and reason in out and "docs/operations/build.md" in out
     assert not (tmp_path / "lists").exists()
     if command == "deploy/install-packages":
         assert "deploy/conda-env" in out and "micromamba" not in out

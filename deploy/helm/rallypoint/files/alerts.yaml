@@ -1,4 +1,4 @@
-# Prometheus alert rules for Rallypoint; deploy/MONITORING.md explains them. The members must be scraped with the label
+# Prometheus alert rules for Rallypoint; docs/operations/monitoring.md explains them. The members must be scraped with the label
 # job="rallypoint", and with a label `cluster` if there are several clusters.
 #
 # Each expression ends with its threshold. All members export the same series about jobs, so no rule adds them up.
@@ -112,7 +112,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The quota or a disk is full, so puts and lease grants fail.
-          description: Run `rallypoint doctor`, which says what is full. Compact, delete keys, or raise --quota-backend-bytes. See "The quota or the disks are full" in DISASTERS.md.
+          description: Run `rallypoint doctor`, which says what is full. Compact, delete keys, or raise --quota-backend-bytes. See docs/operations/full-disk.md.
 
       - alert: RallypointPrefixQuotaAlmostFull
         expr: >-
@@ -122,7 +122,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota for {{ $labels.resource }}."
-          description: Delete data under the prefix and compact, or raise the quota. See QUOTAS.md.
+          description: Delete data under the prefix and compact, or raise the quota. See docs/operations/quotas.md.
 
       - alert: RallypointCapacityAlmostFull
         expr: >-
@@ -132,7 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster uses {{ $value | humanizePercentage }} of its limit for {{ $labels.resource }}."
-          description: Run `rallypoint quota list`, and delete data. See QUOTAS.md.
+          description: Run `rallypoint quota list`, and delete data. See docs/operations/quotas.md.
 
       - alert: RallypointCorrupt
         expr: max by (cluster, namespace) (rallypoint_alarm{job="rallypoint", type="CORRUPT"}) == 1
@@ -170,7 +170,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of the {{ $labels.use }} of {{ $labels.instance }} has less than 21 days left."
-          description: Replace the file with a renewed certificate. The member reloads it by itself. See TLS.md.
+          description: Replace the file with a renewed certificate. The member reloads it by itself. See docs/operations/tls.md.
 
       - alert: RallypointCertificateExpiresNow
         expr: (rallypoint_certificate_expiry_timestamp_seconds{job="rallypoint"} - time()) / 86400 < 2
@@ -178,7 +178,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The certificate of the {{ $labels.use }} of {{ $labels.instance }} expires within two days, or has expired."
-          description: Replace the file with a renewed certificate, because new connections fail without one. See TLS.md.
+          description: Replace the file with a renewed certificate, because new connections fail without one. See docs/operations/tls.md.
 
       - alert: RallypointDataCheckLate
         expr: (time() - rallypoint_state_checked_timestamp_seconds{job="rallypoint"}) / 86400 > 2
