@@ -3,6 +3,8 @@
 Each agent overwrites one key with its newest arrival. Rank 0 reads these keys, and overwrites one with the newest
 result. So the store does not grow, and a request that is repeated on a new connection counts once. The agents poll,
 because torch cannot cancel a wait, and logs each timeout.
+
+PyTorch 1.13 lacks multi_get(), so rank 0 makes one request for each agent there.
 """
 
 from __future__ import annotations

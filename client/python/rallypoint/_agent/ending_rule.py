@@ -3,7 +3,7 @@
     the round ends --> spared, while one of them saves --> signalled --> killed, unless it saves
 
 The workers of a node get their signal together, because the end of one can make another's save fail.
-FAILURES.md has the rule for users.
+docs/reference/save-rules.md and docs/reference/workers.md have the rule for users.
 """
 
 from __future__ import annotations

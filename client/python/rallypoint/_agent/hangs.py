@@ -1,4 +1,6 @@
-"""The agent's part in the diagnosis of hangs. The cluster gives the verdict and ends the round; see FAILURES.md.
+"""The agent's part in the diagnosis of hangs. The cluster gives the verdict and ends the round.
+
+docs/reference/workers.md has the rules for users.
 
 a worker stands still --> the agent suspects --> the cluster opens an inquiry --> all agents send evidence
                                                                                          |

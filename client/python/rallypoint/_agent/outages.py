@@ -1,4 +1,7 @@
-"""The waits of an agent that may go on without the cluster. core/outage.py notices the outage. See OUTAGES.md."""
+"""The waits of an agent that may go on without the cluster. core/outage.py notices the outage.
+
+docs/reference/workers.md has the rules for users.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 They are children of the agent and no forks, so CUDA, OpenMP, random seeds and torch's supervision work as with cold
 workers. _warm_worker.py is their program. Where torch would start a process, it gets the waiting one instead.
+
+The next interpreter starts 5 s after the last one has become a worker, after 2 s if cores are idle, and at once if the
+round ends. docs/reference/workers.md has the rules for users.
 """
 
 from __future__ import annotations

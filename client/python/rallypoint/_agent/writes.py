@@ -1,7 +1,7 @@
 """Finds out from /proc whether the processes of a worker write something that is no log.
 
 Each file that is open for writing is a log, a checkpoint, or of an unknown kind. One of an unknown kind counts only
-while it grows faster than metrics do. FAILURES.md has the rules for users.
+while it grows faster than metrics do. docs/reference/save-rules.md has the rules for users.
 """
 
 from __future__ import annotations

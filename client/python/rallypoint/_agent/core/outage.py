@@ -1,8 +1,10 @@
-"""Notices that the cluster is away, for an agent with on_lost=peers or on_lost=continue. See OUTAGES.md.
+"""Notices that the cluster is away, for an agent with on_lost=peers or on_lost=continue.
 
 The session reports an outage only at its fence. If the cluster falls silent, the agents of a round reach their fences
 up to 7 s apart, and the first one would wait for the last. So this part also asks the cluster, and the roll calls begin
 when that gets no answer. With on_lost=stop, it asks nothing.
+
+docs/reference/workers.md has the rules for users.
 """
 
 from __future__ import annotations

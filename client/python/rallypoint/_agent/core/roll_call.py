@@ -7,7 +7,10 @@ A roll call is a numbered barrier of all agents of a round. Only agents that get
     agent b                    arrives at call 8 --------------- it joins no round for 10.5 s -------------|
 
 Each arrival at call 8 is later than all arrivals at call 7. So every lease ends before any of these agents joins
-another round, however late a message is. A round of other agents is not prevented; see OUTAGES.md.
+another round, however late a message is. A round of other agents is not prevented, because the cluster cannot tell a
+round that is cut off from one whose nodes have all died; see docs/training/outages.md.
+
+tests/client/python/roll_call_simulation.py checks the rule.
 """
 
 from __future__ import annotations

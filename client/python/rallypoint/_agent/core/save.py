@@ -1,4 +1,6 @@
-"""The agent's part in planned saves and moves. rendezvous/run/run_saves.cc has the protocol; see MOVES.md.
+"""The agent's part in planned saves and moves. rendezvous/run/run_saves.cc has the protocol.
+
+docs/reference/save-rules.md has the rules for users.
 
 IDLE --> HOLDING --> AGREEING --> STARTING --> SAVING --> CONFIRMING --> RESUMING --> IDLE
          the workers    Agree     they reach   they save    Confirm          |

@@ -1,4 +1,4 @@
-"""The backend rallypoint-embedded: the agents on the listed hosts run the members (client/python/EMBEDDED.md).
+"""The backend rallypoint-embedded: the agents on the listed hosts run the members (docs/training/embedded.md).
 
 cluster    is all that the handler sees: the start before the first join, and the end after the agent has left
 settings   reads the options of a command that was written for c10d, and refuses those that cannot be honoured
