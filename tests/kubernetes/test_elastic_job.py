@@ -1,4 +1,4 @@
-"""The Indexed Job of client/python/LAUNCHERS.md that uses the chart's cluster."""
+"""The Indexed Job of docs/training/kubernetes.md that uses the chart's cluster."""
 
 import re
 
@@ -7,7 +7,7 @@ from kube import Namespace, poll
 from training_job import TrainingJob, select
 
 pytestmark = pytest.mark.timeout(2400)
-RECIPE = "Indexed Job with a cluster"
+RECIPE = "Run an Indexed Job on a cluster"
 
 
 def test_an_elastic_job_finishes_while_a_member_and_a_trainer_are_deleted(kube: Namespace) -> None:
@@ -53,7 +53,7 @@ def test_an_elastic_job_finishes_while_a_member_and_a_trainer_are_deleted(kube: 
 @pytest.mark.parametrize("kube", ["plain"], indirect=True)
 def test_a_job_repeats_no_step_when_kubectl_drain_evicts_a_trainer(kube: Namespace) -> None:
     kube.install()
-    training = TrainingJob(kube, "saving.py", RECIPE, "Planned moves on Kubernetes")
+    training = TrainingJob(kube, "saving.py", RECIPE, "Save before an eviction")
     poll("two trainers", lambda: training.count_rounds(0, world_size=2))
     try:
         kube.shell(f"kubectl drain node --delete-emptydir-data --pod-selector={select(1)} --timeout=10m")

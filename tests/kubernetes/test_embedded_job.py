@@ -1,4 +1,4 @@
-"""The Indexed Job of client/python/LAUNCHERS.md that brings its own members."""
+"""The Indexed Job of docs/training/kubernetes.md that brings its own members."""
 
 import json
 import re
@@ -8,7 +8,7 @@ from kube import Namespace, poll
 from training_job import TrainingJob, select
 
 pytestmark = [pytest.mark.timeout(2400), pytest.mark.parametrize("kube", ["plain"], indirect=True)]
-RECIPE = "Kubernetes Indexed Job"
+RECIPE = "Run an Indexed Job"
 
 
 def find_addresses(kube: Namespace) -> dict[str, str]:
@@ -62,7 +62,7 @@ def test_a_job_of_two_pods_outlives_its_only_member(kube: Namespace) -> None:
 
 
 def test_a_job_repeats_no_step_and_completes_without_its_evicted_first_pod(kube: Namespace) -> None:
-    additions = ("Planned moves on Kubernetes", "If the training ends while a pod is missing")
+    additions = ("Save before an eviction", "Complete the Job while a pod is missing")
     training = TrainingJob(kube, "saving.py", RECIPE, *additions)
     training.create_services()
     poll("three trainers", lambda: training.count_rounds(1, world_size=3))

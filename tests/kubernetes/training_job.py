@@ -1,4 +1,4 @@
-"""Starts the Jobs of client/python/LAUNCHERS.md. Their pods take Python and PyTorch from this machine, so they need no image."""
+"""Starts the Jobs of docs/training/kubernetes.md. Their pods use this machine's Python and PyTorch, not an image."""
 
 import json
 import re
@@ -11,7 +11,7 @@ import yaml
 from cluster import REPOSITORY, find_c_library
 from kube import Namespace, read_block
 
-MANUAL = "client/python/LAUNCHERS.md"
+MANUAL = "docs/training/kubernetes.md"
 
 
 def _use_this_machine(job: dict[str, Any], kube: Namespace, work: Path) -> None:

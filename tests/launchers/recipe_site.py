@@ -1,4 +1,4 @@
-"""The hosts on which the recipes of client/python/LAUNCHERS.md run."""
+"""The hosts on which the recipes of docs/training/ run."""
 
 import os
 import re
@@ -14,8 +14,9 @@ HERE = Path(__file__).parent
 WAIT_SECONDS_MAX = 240
 
 
-def read_recipe(heading: str) -> str:
-    section = (REPOSITORY / "client" / "python" / "LAUNCHERS.md").read_text().split(f"## {heading}\n")[1]
+def read_recipe(page: str, heading: str) -> str:
+    """Returns the first code block below a heading."""
+    section = (REPOSITORY / "docs" / "training" / page).read_text().split(f"## {heading}\n")[1]
     return section.split("```")[1].partition("\n")[2]
 
 

@@ -1,4 +1,4 @@
-"""Runs the embedded TrainJob of client/python/LAUNCHERS.md without Kubernetes. Each pod is a host in namespaces.
+"""Runs the embedded TrainJob of docs/training/kubernetes.md without Kubernetes. Each pod is a host in namespaces.
 
 Sources: kubeflow/trainer 2.3, pkg/runtime/framework/plugins/torch/torch.go, for the variables; and
 kubernetes-sigs/jobset, pkg/controllers/jobset_controller.go, for the headless Service that names the pods.
@@ -17,7 +17,7 @@ from recipe_site import WAIT_SECONDS_MAX, Site, read_recipe
 class TrainJob:
     def __init__(self, site: Site, lan: LanJob) -> None:
         self._site, self._lan = site, lan
-        manifest = yaml.safe_load(read_recipe("Kubeflow Trainer v2"))
+        manifest = yaml.safe_load(read_recipe("kubernetes.md", "Run a TrainJob of Kubeflow Trainer v2"))
         self._name, self._trainer = manifest["metadata"]["name"], manifest["spec"]["trainer"]
         self._hosts: dict[str, str] = {}  # by the name of their pod
 

@@ -1,4 +1,4 @@
-"""Runs the code blocks of client/python/LAUNCHERS.md, with only the members' ports replaced."""
+"""Runs the code blocks of docs/training/, with only the members' ports replaced."""
 
 import os
 import re
@@ -28,7 +28,7 @@ def site(tmp_path: Path, make_cluster: Callable[..., Cluster], request: pytest.F
 
 
 def test_pytorchjob_continues_without_an_evicted_pod(site: Site) -> None:
-    job = yaml.safe_load(read_recipe("PyTorchJob"))
+    job = yaml.safe_load(read_recipe("kubernetes.md", "Run a PyTorchJob"))
     policy, workers = job["spec"]["elasticPolicy"], job["spec"]["pytorchReplicaSpecs"]["Worker"]
     # Source: kubeflow/training-operator, pkg/controller.v1/pytorch/elastic.go.
     variables = {
@@ -49,7 +49,8 @@ def test_pytorchjob_continues_without_an_evicted_pod(site: Site) -> None:
 @pytest.mark.parametrize("library", ["accelerate", "lightning", "deepspeed"])
 def test_library_trains_on_two_nodes(site: Site, library: str) -> None:
     site.use_script(f"with_{library}.py")
-    recipe = read_recipe("Accelerate" if library == "accelerate" else "Lightning and DeepSpeed")
+    heading = "Launch with Accelerate" if library == "accelerate" else "Launch Lightning or DeepSpeed"
+    recipe = read_recipe("launchers.md", heading)
     site.finish([site.start(host, "sh", "-ec", recipe) for host in HOSTS])
     assert site.read_weights() == ["1.5", "1.5"]
 
@@ -57,7 +58,7 @@ def test_library_trains_on_two_nodes(site: Site, library: str) -> None:
 @pytest.mark.parametrize("site", [["--listen-tcpstore-urls=train=tcp://0.0.0.0:29500"]], indirect=True)
 def test_ray_train_uses_the_store(site: Site) -> None:
     site.use_script("with_ray.py")
-    (site.folder / "recipe.py").write_text(read_recipe("Ray Train"))
+    (site.folder / "recipe.py").write_text(read_recipe("launchers.md", "Use the cluster's store in Ray Train"))
     # Without this file Ray asks the clouds' metadata services, even if its usage statistics are off.
     (site.folder / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
     variables = {

@@ -1,4 +1,4 @@
-"""Runs the scripts for Slurm of client/python/LAUNCHERS.md."""
+"""Runs the scripts of docs/training/slurm.md."""
 
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -10,12 +10,14 @@ from processes import Process
 from recipe_site import WAIT_SECONDS_MAX, Site, read_recipe
 from slurm import Slurm
 
+PAGE = "slurm.md"
+
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
     with closing(Site(tmp_path)) as made:
-        (tmp_path / "job.sh").write_text(read_recipe("Slurm"))
-        (tmp_path / "moves.sh").write_text(read_recipe("Planned moves on Slurm"))
+        (tmp_path / "job.sh").write_text(read_recipe(PAGE, "Run a job"))
+        (tmp_path / "moves.sh").write_text(read_recipe(PAGE, "Get more time for the save"))
         yield made
 
 
@@ -31,7 +33,7 @@ def with_cluster(site: Site, make_cluster: Callable[..., Cluster]) -> None:
     for node in cluster.nodes:
         node.more_arguments = [f"--listen-client-urls=http://0.0.0.0:{node.client_port}"]
     site.use_cluster(cluster.start())
-    (site.folder / "job.sh").write_text(site.replace_members(read_recipe("Slurm with a cluster")))
+    (site.folder / "job.sh").write_text(site.replace_members(read_recipe(PAGE, "Submit the job to the cluster")))
 
 
 def finish(site: Site, *jobs: Process) -> list[int]:
@@ -86,7 +88,7 @@ def test_an_embedded_job_finishes_without_a_listed_node(site: Site, slurm: Slurm
 
 
 def test_two_jobs_with_node_ranks_share_their_nodes(site: Site, slurm: Slurm) -> None:
-    (site.folder / "job.sh").write_text(read_recipe("Slurm with `--node_rank`"))
+    (site.folder / "job.sh").write_text(read_recipe(PAGE, "Keep a script with `--node_rank`"))
     command = ["sbatch", "--wait", "--partition=shared", "--nodes=2", "--nodelist=train-[1-2]", "job.sh"]
     jobs = [site.start("login", *command) for _ in range(2)]
     assert site.wait_for_workers(4) == {("train-1", "0"), ("train-2", "1")}
@@ -97,7 +99,7 @@ def test_two_jobs_with_node_ranks_share_their_nodes(site: Site, slurm: Slurm) ->
 
 
 def test_a_job_with_node_ranks_saves_before_its_time_limit_and_at_scancel(site: Site, slurm: Slurm) -> None:
-    (site.folder / "job.sh").write_text(read_recipe("Slurm with `--node_rank`"))
+    (site.folder / "job.sh").write_text(read_recipe(PAGE, "Keep a script with `--node_rank`"))
     site.use_script("saving.py")
     slurm.run("sbatch", "--time=60", "moves.sh")
     assert site.wait_for_workers(4, world_size=4) == {(f"train-{rank}", str(rank)) for rank in range(4)}

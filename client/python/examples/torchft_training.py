@@ -1,4 +1,4 @@
-"""One replica group of a torchft job (TORCHFT.md). Nothing in it is specific to Rallypoint."""
+"""One replica group of a torchft job (docs/training/torchft.md). Nothing in it is specific to Rallypoint."""
 
 import argparse
 import time

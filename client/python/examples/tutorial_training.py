@@ -1,4 +1,4 @@
-"""The training script of deploy/TUTORIAL.md and deploy/quickstart. It trains until it is stopped, and hangs on demand.
+"""The training script of docs/tutorial.md and deploy/quickstart. It trains until it is stopped, and hangs on demand.
 
     rallypoint-torchrun --nnodes=1:2 --rdzv_endpoint=127.0.0.1:2379 --rdzv_id=demo tutorial_training.py
 

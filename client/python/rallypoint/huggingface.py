@@ -1,4 +1,4 @@
-"""Planned moves for Hugging Face's Trainer; see LAUNCHERS.md.
+"""Planned moves for Hugging Face's Trainer; see docs/training/frameworks.md.
 
     trainer = Trainer(model, args, callbacks=[rallypoint.huggingface.PlannedMoves()])
     trainer.train(resume_from_checkpoint=get_last_checkpoint(args.output_dir))

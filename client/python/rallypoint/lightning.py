@@ -1,4 +1,4 @@
-"""Planned moves for Lightning; see LAUNCHERS.md.
+"""Planned moves for Lightning; see docs/training/frameworks.md.
 
     trainer = Trainer(callbacks=[ModelCheckpoint("checkpoints", save_last=True), rallypoint.lightning.PlannedMoves()])
     trainer.fit(model, ckpt_path="last")

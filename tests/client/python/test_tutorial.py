@@ -1,4 +1,4 @@
-"""The numbered steps of deploy/TUTORIAL.md run as typed in one shell, and print what the page shows.
+"""The numbered steps of docs/tutorial.md run as typed in one shell, and print what the page shows.
 
 A block `sh` is followed by a block `text` with its output, or prints nothing. Only the ports differ from the page.
 """
@@ -17,7 +17,7 @@ from cluster import REPOSITORY, WaitTimeout, find_binary, free_ports, wait_for
 from processes import Process
 from training import PYTHON, python_environment
 
-PAGE = REPOSITORY / "deploy" / "TUTORIAL.md"
+PAGE = REPOSITORY / "docs" / "tutorial.md"
 BLOCK_SECONDS = 120
 #: These change nothing. Like the reader, the test repeats them until the cluster has got that far.
 REPEATABLE = re.compile(r"(rallypoint (endpoint health|job show|job list)|grep)\b.*\n")
