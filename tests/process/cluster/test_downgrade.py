@@ -9,7 +9,7 @@ from command_line import Cli
 
 def test_manual_maps_releases_as_the_command_does(binary: str) -> None:
     said = " ".join(Cli(binary, "http://127.0.0.1:1").ok("downgrade", "enable", "--help").split())
-    manual = (REPOSITORY / "deploy" / "UPGRADES.md").read_text()
+    manual = (REPOSITORY / "docs" / "reference" / "compatibility.md").read_text()
     pairs = re.findall(r"(\d+\.\d+\.\d+) has (\d+\.0)", said)
     assert pairs == re.findall(r"(?m)^\| `?(\d+\.\d+\.\d+)`? \| `?(\d+\.0)`? \|", manual)
     assert pairs[-1][0] == Cli(binary, "http://127.0.0.1:1").ok("version").split()[2]
@@ -20,7 +20,7 @@ def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[.
     wait_for_newest_version(node)
     cli = Cli(node.cluster.binary, node.client_url)
     cli.ok("quota", "set", "/team/", "--keys", "1")
-    for wrong in ("9.0", "8.0", "five", "0.5.0"):
+    for wrong in ("9.0", "8.0", "five", "0.5.0", "0.99.0"):
         code, _, said = cli("downgrade", "enable", wrong)
         assert code != 0 and "valid targets are 7.0, 6.0, 5.0, 4.0, 3.0, 2.0, 1.0" in said
     code, _, said = cli("downgrade", "validate", "0.4.0")
