@@ -105,7 +105,7 @@ def test_the_tools_of_debian_12_still_build_the_client(tmp_path: pathlib.Path) -
     lines = ["cmake_minimum_required(VERSION 3.25)", "project(app CXX)", WAYS["add_subdirectory"]]
     lines += ["add_executable(hello hello.cc)", "target_link_libraries(hello PRIVATE rallypoint::client)"]
     (tmp_path / "CMakeLists.txt").write_text("\n".join(lines))
-    (tmp_path / "hello.cc").write_text(blocks_of("client/README.md", "cpp")[0])
+    (tmp_path / "hello.cc").write_text(blocks_of("docs/clients/cpp.md", "cpp")[0])
     run(cmake, "-S", tmp_path, "-B", tmp_path / "build", *OPTIONS, f"-DCMAKE_CXX_COMPILER={compiler}")
     run(cmake, "--build", tmp_path / "build")
     with Cluster(1) as cluster:
@@ -117,8 +117,8 @@ def test_a_copy_of_the_examples_is_a_project(prefix: pathlib.Path, tmp_path: pat
 
 
 def test_the_first_project_of_the_manual_runs(prefix: pathlib.Path, tmp_path: pathlib.Path) -> None:
-    (tmp_path / "CMakeLists.txt").write_text(blocks_of("client/README.md", "cmake")[0])
-    (tmp_path / "hello.cc").write_text(blocks_of("client/README.md", "cpp")[0])
+    (tmp_path / "CMakeLists.txt").write_text(blocks_of("docs/clients/cpp.md", "cmake")[0])
+    (tmp_path / "hello.cc").write_text(blocks_of("docs/clients/cpp.md", "cpp")[0])
     program = build_project(tmp_path, prefix) / "hello"
     with Cluster(1) as cluster:
         assert subprocess.check_output([program, cluster.nodes[0].client_url], text=True) == "hello\n"

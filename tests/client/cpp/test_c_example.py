@@ -1,4 +1,4 @@
-"""The example of client/c/README.md, compiled as C and linked with librallypoint_c.so."""
+"""The example of docs/clients/c.md, compiled as C and linked with librallypoint_c.so."""
 
 import json
 import pathlib
@@ -32,6 +32,6 @@ def test_the_example_works_and_reports_a_missing_cluster(
 
 
 def test_the_manual_has_the_example_and_each_function() -> None:
-    assert blocks_of("client/c/README.md", "c") == [SOURCE.read_text()]
+    assert blocks_of("docs/clients/c.md", "c") == [SOURCE.read_text()]
     declared = set(re.findall(r"\b(rp_\w+)\(", (FOLDER / "rallypoint_c.h").read_text()))
-    assert set(re.findall(r"`(rp_\w+)\(", (FOLDER / "README.md").read_text())) == declared
+    assert set(re.findall(r"`(rp_\w+)\(", (REPOSITORY / "docs/clients/c.md").read_text())) == declared

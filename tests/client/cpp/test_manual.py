@@ -1,4 +1,4 @@
-"""The C++ examples of client/examples and client/README.md, linked with the libraries that were built with the server."""
+"""The C++ examples of client/examples and docs/clients/cpp.md, linked with the libraries of the server's build."""
 
 import contextlib
 import pathlib
@@ -39,12 +39,13 @@ def test_the_examples_work_and_report_a_missing_cluster(binary: str, tmp_path: p
 
 def test_the_manual_and_the_project_have_each_example() -> None:
     names = {example.name for example in read_examples()}
-    assert set(re.findall(r"\]\(examples/(\w+)\.cc\)", (REPOSITORY / "client" / "README.md").read_text())) == names
+    manual = (REPOSITORY / "docs/clients/cpp.md").read_text()
+    assert set(re.findall(r"/client/examples/(\w+)\.cc\)", manual)) == names
     assert set(re.findall(r"IN ITEMS (.*)\)", (EXAMPLES / "CMakeLists.txt").read_text())[0].split()) == names
 
 
 def test_the_code_in_the_manual_is_taken_from_the_examples() -> None:
-    whole, *parts = blocks_of("client/README.md", "cpp")
+    whole, *parts = blocks_of("docs/clients/cpp.md", "cpp")
     assert whole == (EXAMPLES / "hello.cc").read_text() and parts
     for part in parts:
         assert any(textwrap.indent(part, "  ") in example.text for example in read_examples()), part

@@ -10,8 +10,10 @@ import threading
 from typing import Any
 
 import rallypoint
+from cluster import REPOSITORY
 
 PACKAGE = pathlib.Path(rallypoint.__file__).parents[1]
+MANUAL = REPOSITORY / "docs" / "clients" / "python.md"
 _PRELUDE = "import os, signal, sys, threading, time, rallypoint\nclient = rallypoint.Client(timeout=60)\n"
 
 
@@ -45,4 +47,4 @@ def start_forked(child: Any) -> None:
 
 def manual_code() -> str:
     """Returns all examples of the manual as one program."""
-    return "\n".join(re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text(), re.DOTALL))
+    return "\n".join(re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL))

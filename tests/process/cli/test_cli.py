@@ -329,8 +329,8 @@ def test_top_draws_its_page_again_and_leaves_the_terminal_as_it_was(ours):
 # ---- the documentation -------------------------------------------------------------------------------------------
 
 def test_the_examples_of_the_documentation_do_what_they_say(ours, tmp_path):
-    """client/cli/README.md: in ```console blocks, lines after `$ ` are run, the others are what they print (… = anything)."""
-    text = (REPOSITORY / "client" / "cli" / "README.md").read_text()
+    """docs/clients/command-line.md: in ```console blocks, lines after `$ ` are run, the others are what they print (… = anything)."""
+    text = (REPOSITORY / "docs" / "clients" / "command-line.md").read_text()
     blocks = re.findall(r"```console\n(.*?)```", text, re.S)
     assert blocks
     (tmp_path / "rallypoint").symlink_to(ours.program)
