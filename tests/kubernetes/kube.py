@@ -1,4 +1,4 @@
-"""A namespace on the test node, used as a reader of deploy/KUBERNETES.md would use it."""
+"""A namespace on the test node, used as a reader of docs/operations/helm.md would use it."""
 
 import base64
 import contextlib
@@ -100,13 +100,13 @@ class Namespace:
 
     def follow(self, heading: str, more_values: str = "") -> str:
         """Runs a code block of the manual. `more_values` go to its `helm install`."""
-        script = read_block("deploy/KUBERNETES.md", heading)
+        script = read_block("docs/operations/helm.md", heading)
         # On a busy machine a pod gets so little CPU time that a login of the usual cost would time out.
         values = f"repository=$IMAGE,options.bcrypt-cost=4,{more_values}".rstrip(",")
         return self.shell(script.replace("repository=$IMAGE", values))
 
     def install(self, more_values: str = "") -> None:
-        self.follow("Install with TLS and users" if self.is_secured else "Install", more_values)
+        self.follow("Install with TLS and users" if self.is_secured else "Install without TLS", more_values)
 
     def upgrade(self, values: str) -> None:
         self.shell(f"helm upgrade {self.release} $CHART --wait --timeout 10m --reset-then-reuse-values --set {values}")

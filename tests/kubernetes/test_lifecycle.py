@@ -160,7 +160,7 @@ def test_data_survives_an_uninstall_and_a_backup_starts_a_new_release(kube: Name
         cluster_id = read_cluster_id(kube)
     kube.follow("Uninstall")
     assert not kube.pods()
-    kube.follow("Install", f"{values},{SECURED}" if kube.is_secured else values)
+    kube.follow("Install without TLS", f"{values},{SECURED}" if kube.is_secured else values)
     kube.check_writes()
     assert read_cluster_id(kube) == cluster_id
     kube.follow("Back up")

@@ -159,7 +159,7 @@ def test_a_claim_for_both_backups_and_the_restore_is_one_volume() -> None:
 
 
 def test_the_recipe_for_a_bucket_mounts_one_claim_and_can_name_an_identity() -> None:
-    values = read_block("deploy/KUBERNETES.md", "Keep backups off the site").split("$IMAGE,")[1].strip()
+    values = read_block("docs/operations/helm.md", "Keep backups off the site").split("$IMAGE,")[1].strip()
     objects, plain = render(f"{values},serviceAccountName=writer"), render()
     pod = pod_of(objects)
     assert {"name": "backups", "persistentVolumeClaim": {"claimName": "bucket"}} in pod["volumes"]

@@ -69,7 +69,7 @@ def shell(host: Container, script: str) -> str:
 
 
 def manual_blocks(heading: str) -> list[str]:
-    section = (REPOSITORY / "deploy/INSTALL.md").read_text().split(f"# {heading}\n")[1].split("\n##")[0]
+    section = (REPOSITORY / "docs/operations/install.md").read_text().split(f"# {heading}\n")[1].split("\n##")[0]
     return re.findall(r"(?s)```sh\n(.*?)```", section)
 
 
@@ -124,7 +124,7 @@ def test_service_is_confined_and_follows_the_package(debian: Path, deb: Path, ne
     assert host.run("systemd-analyze", "verify", "rallypoint.service") == ""
     host.run("systemd-analyze", "security", "--offline=true", "--threshold=20", "rallypoint.service")
 
-    shell(host, manual_blocks("Debian and Ubuntu")[0])
+    shell(host, manual_blocks("Install on Debian or Ubuntu")[0])
     assert shell(host, "rallypoint put key value; rallypoint defrag >/dev/null") == "OK\n"
     pid = host.run("systemctl", "show", "--value", "-pMainPID", "rallypoint").strip()
     status = host.run("cat", f"/proc/{pid}/status")
@@ -147,7 +147,7 @@ def test_service_is_confined_and_follows_the_package(debian: Path, deb: Path, ne
     assert host.run("systemctl", "show", "--value", "-pMainPID", "rallypoint").strip() not in (pid, "0")
     host.run("dpkg", "--purge", "rallypoint")
     assert host.attempt("systemctl", "is-active", "rallypoint").stdout == "inactive\n"
-    shell(host, manual_blocks("Debian and Ubuntu")[0])
+    shell(host, manual_blocks("Install on Debian or Ubuntu")[0])
     assert host.run("rallypoint", "get", "key") == "key\nvalue\n"
 
 
@@ -172,7 +172,7 @@ def test_unit_of_the_archive_runs_with_variables(debian: Path, deb: Path, networ
 
 
 def test_manual_gives_a_secured_cluster(debian: Path, deb: Path, network: Network, tmp_path: Path) -> None:
-    install, create, configure, use = manual_blocks("A secured cluster of three")
+    install, create, configure, use = manual_blocks("Set up a secured cluster of three")
     hosts = [boot(network, i, copy_system(debian, deb, tmp_path / f"10.0.0.{i}")) for i in (1, 2, 3)]
     for host in hosts:
         shell(host, install)

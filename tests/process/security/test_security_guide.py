@@ -1,4 +1,4 @@
-"""The commands of "A secured 3-node cluster in five minutes" in deploy/SECURITY.md work as written."""
+"""The commands of "Secure three members" in the manual work as written, and so do the jobs that continue them."""
 
 import collections
 import importlib.util
@@ -20,6 +20,7 @@ torchrun() {{
   {PYTHON} -m $module -r 1 -t 1 --log_dir torch --monitor_interval 0.1 "$@"
 }}
 """
+PAGES = ("docs/operations/security.md", "docs/reference/permissions.md")
 LOOPBACK_ADDRESSES = {"0100007F", "00000000000000000000000001000000"}  # as in /proc/net/tcp and tcp6
 TRAIN = """
 import os, torch.distributed
@@ -34,7 +35,8 @@ with open(os.environ["TORCHELASTIC_RUN_ID"] + ".trained", "w") as file:
 
 
 def run_guide(binary: str, directory: pathlib.Path, steps: int, client: str) -> None:
-    blocks = re.findall(r"```sh\n(.*?)```", (REPOSITORY / "deploy/SECURITY.md").read_text(), re.DOTALL)
+    text = "".join((REPOSITORY / page).read_text() for page in PAGES)
+    blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
     assert len(blocks) == 5
     ports: dict[str, int] = collections.defaultdict(lambda: free_ports(1)[0])
     script = re.sub(r":23\d\d", lambda port: f":{ports[port[0]]}", "".join(blocks[:steps]))

@@ -208,7 +208,7 @@ def test_a_weak_new_key_does_not_delay_a_revocation(make_cluster: Any) -> None:
 
 
 def test_ca_is_replaced_without_a_restart(make_cluster: Any) -> None:
-    """These are the steps of deploy/TLS.md."""
+    """These are the steps of docs/operations/tls.md."""
     cluster = make_cluster(1, tls=True)
     node, old, new = cluster.nodes[0], cluster.certificates, Certificates(cluster.binary, cluster.base / "new")
     new.add_member("n1")

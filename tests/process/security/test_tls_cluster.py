@@ -44,7 +44,7 @@ def test_printed_commands_start_a_cluster_that_grows_and_fails_over(make_cluster
 
 
 def test_plain_cluster_changes_to_tls_under_writes(cluster: Any, binary: str) -> None:
-    """These are the steps of deploy/TLS.md."""
+    """These are the steps of docs/operations/tls.md."""
     certificates = Certificates(binary, cluster.base / "certs")
     writer = KeyWriter("writer", cluster.nodes)
     writer.start()
