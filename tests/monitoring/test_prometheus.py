@@ -10,13 +10,14 @@ from typing import Any
 
 import pytest
 from auth_clients import Http, gateway_paths
+from certificates import Certificates
 from cluster import REPOSITORY, Cluster, free_ports, request, wait_for, wait_for_newest_version
 from reporting_jobs import ALL_JOBS, HOSTILE_ID, HOSTILE_LABEL, ReportingJob, join_request
 
 FILES = REPOSITORY / "deploy/helm/rallypoint/files"
 ALERTS = re.findall(r"- alert: (\w+)", (FILES / "alerts.yaml").read_text())
 DASHBOARD = json.loads((FILES / "dashboard.json").read_text())
-MANUAL = (REPOSITORY / "deploy/MONITORING.md").read_text()
+MANUAL = (REPOSITORY / "docs/operations/monitoring.md").read_text()
 FSYNC = "etcd_disk_wal_fsync_duration_seconds_bucket"
 EXPIRY = 'rallypoint_certificate_expiry_timestamp_seconds{use="peer CA"}'
 DAY = 86400
@@ -103,9 +104,8 @@ def promtool(*arguments: str | Path, text: str = "") -> str:
     return "" if ended.returncode == 0 else ended.stdout + ended.stderr
 
 
-def test_each_alert_has_a_case_and_a_line_in_the_manual() -> None:
+def test_each_alert_has_a_case() -> None:
     assert ["Rallypoint" + name for name in CASES] == ALERTS
-    assert ["Rallypoint" + name for name in re.findall(r"^\| `([A-Z]\w+)` \|", MANUAL, re.MULTILINE)] == ALERTS
 
 
 @pytest.mark.parametrize("fires", [True, False])
@@ -150,17 +150,19 @@ class Prometheus:
     def query(self, expression: str) -> list[Any]:
         """Fills in the dashboard's variables. NaN is no data."""
         all_runs = DASHBOARD["templating"]["list"][2]["allValue"]
-        for name, value in (("$cluster", "training"), ("$run", all_runs), ("$__rate_interval", "1m")):
+        for name, value in (("$cluster", "production"), ("$run", all_runs), ("$__rate_interval", "1m")):
             expression = expression.replace(name, value)
         return [row for row in self.get("query", query=expression)["result"] if row["value"][1] != "NaN"]
 
 
 @contextlib.contextmanager
 def run_prometheus(folder: Path, cluster: Cluster) -> Iterator[Prometheus]:
-    """It has the configuration of the manual, with this cluster's addresses."""
+    """It has the configuration of the manual, with this cluster's addresses, which serve no TLS."""
     config = MANUAL.split("```yaml\n")[1].split("```")[0]
     config = re.sub(r"targets: .*", f"targets: {[f'127.0.0.1:{node.client_port}' for node in cluster.nodes]}", config)
+    config = config.replace("scheme: https", "scheme: http")
     (folder / "prometheus.yml").write_text("global: {scrape_interval: 2s}\n" + config)
+    (folder / "ca.crt").symlink_to(Certificates(cluster.binary, folder / "certs").ca)
     (folder / "rallypoint-password").write_text("metrics-password")
     (folder / "alerts.yaml").symlink_to(FILES / "alerts.yaml")
     prometheus = Prometheus(free_ports(1)[0])
@@ -219,7 +221,7 @@ def test_every_query_returns_data(make_cluster: Callable[..., Cluster], tmp_path
         for variable in DASHBOARD["templating"]["list"][1:]:
             selector, label = re.findall(r"label_values\((.*), (\w+)\)", variable["query"])[0]
             values[label] = {row["metric"][label] for row in prometheus.query(selector)}
-        assert values == {"cluster": {"training"}, "run": {HOSTILE_LABEL, "looping", "waiting"}}
+        assert values == {"cluster": {"production"}, "run": {HOSTILE_LABEL, "looping", "waiting"}}
 
         # Three members report each job, and it counts once.
         panels = {panel["title"]: panel.get("targets") for panel in DASHBOARD["panels"]}

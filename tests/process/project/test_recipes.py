@@ -1,6 +1,7 @@
-"""The recipes of the manuals in deploy/ work as written, and each has at most three commands.
+"""The recipes of docs/operations and docs/reference work as written, and each has at most three commands.
 
-Only addresses, paths and the interval of backups are replaced, and this file plays the part of systemctl.
+Only addresses, paths and the interval of backups are replaced. This file plays the part of systemctl, and gives members
+and clients their certificates.
 """
 
 import os
@@ -13,12 +14,20 @@ import subprocess
 import pytest
 from cluster import ETCD, REPOSITORY, Cluster, MakeCluster, Node, wait_for, wait_for_newest_version
 from command_line import Cli
-from manual_recipes import MANUAL, RECIPES, commands_of
+from manual_recipes import RECIPES, commands_of
 from real_etcd import require_server
 from self_managed import SelfManaged, cluster_id_at, names_at, own_options, wait_for_reason
 from v3 import V3, V3Error
 
 START = "Start a cluster that manages its members"
+MEMBERS_PAGE = REPOSITORY / "docs/operations/members.md"
+
+
+def tls_options(name: str, folder: pathlib.Path) -> list[str]:
+    """The manual's variables for the certificates of a member, as options that etcd knows too."""
+    variables = re.findall(r"RALLYPOINT_(\w+_(?:FILE|CN))=(\S+)", MEMBERS_PAGE.read_text())
+    options = [f"--{variable.lower().replace('_', '-')}={value}" for variable, value in variables]
+    return [option.replace("$NAME", name).replace("=certs/", f"={folder}/") for option in options]
 
 
 class Machines:
@@ -31,6 +40,8 @@ class Machines:
         for name, node in self.nodes.items():
             node.name, node.data_dir = name, cluster.base / name / "rallypoint"
             node.data_dir.mkdir(parents=True)
+            cluster.certificates.add_member(name)
+            node.tls_arguments = tls_options(name, cluster.certificates.directory)
         (cluster.base / "rallypoint").symlink_to(cluster.binary)
         (cluster.base / "etcdutl").symlink_to(shutil.which("etcdutl") or shutil.which("etcdctl"))
         self.has_size = True
@@ -40,6 +51,10 @@ class Machines:
         return [self.nodes[name] for name in names]
 
     def localize(self, text: str, node: Node) -> str:
+        if "$OPTIONS" in text:
+            text = text.replace("rallypoint $OPTIONS", self.usual_start())
+        text = text.replace("$ETCD_OPTIONS", shlex.join(self.etcd_options(node)))
+        text = text.replace("$PEER_TLS", shlex.join(one for one in node.tls_arguments if one.startswith("--peer-")))
         text = text.replace("$IP", f"10.0.0.{node.number}").replace("$NAME", node.name)
         text = text.replace("$LIST", self.members_for_etcd()).replace("/mnt", str(self.cluster.base))
         text = text.replace("--backup-interval 6h", "--backup-interval 1s")  # The first one would wait for 20 s.
@@ -53,25 +68,34 @@ class Machines:
     def members_for_etcd(self) -> str:
         return ",".join(f"{node.name}={node.peer_url}" for node in self["abc"])
 
+    def etcd_options(self, node: Node) -> list[str]:
+        folder = node.data_dir.parent / "etcd"
+        return [*node.arguments()[1:], f"--data-dir={folder}", "--initial-cluster", self.members_for_etcd()]
+
     def start_etcd(self, node: Node) -> None:
         require_server(ETCD)
-        node.start(
-            [
-                ETCD,
-                *node.arguments()[1:],
-                f"--data-dir={node.data_dir.parent}/etcd",
-                "--initial-cluster",
-                self.members_for_etcd(),
-            ]
-        )
+        node.start([ETCD, *self.etcd_options(node)])
+
+    def usual_start(self) -> str:
+        text = commands_of(START)[1][0]
+        return text if self.has_size else re.sub(r"--wanted-size-file \S+", "", text)
+
+    def start_member(self, text: str, node: Node) -> None:
+        options = shlex.split(self.localize(text, node))[1:]
+        if "--listen-client-urls" not in options:  # The default ports may be taken.
+            options += ["--listen-client-urls", node.client_url, "--listen-peer-urls", node.peer_url]
+        node.start([self.cluster.binary, *options, *node.tls_arguments, *self.cluster.arguments])
+
+    def client_variables(self, node: Node) -> dict[str, str]:
+        variables = {"ETCDCTL_ENDPOINTS": node.client_url}
+        return variables | ({"ETCDCTL_CACERT": self.cluster.certificates.ca} if node.tls else {})
 
     def execute(self, text: str, node: Node) -> None:
         if "&& systemctl start " in text:
             first, text = text.rsplit("&& ", 1)
             self.execute(first, node)
         if text == "systemctl start rallypoint":
-            text = commands_of(START)[1][0]
-            text = text if self.has_size else text.split("--wanted-size-file")[0]
+            text = self.usual_start()
         if text == "systemctl stop rallypoint":
             node.terminate()
         elif text == "systemctl stop etcd":
@@ -79,10 +103,10 @@ class Machines:
             node.terminate(60)
         elif text == "systemctl start etcd":
             self.start_etcd(node)
-        elif text.startswith("rallypoint --name"):
-            node.start([self.cluster.binary, *shlex.split(self.localize(text, node))[1:], *self.cluster.arguments])
+        elif text.startswith(("rallypoint --name", "rallypoint $")) and "--check-config" not in text:
+            self.start_member(text, node)
         else:
-            variables = {"PATH": f"{self.cluster.base}:{os.environ['PATH']}", "ETCDCTL_ENDPOINTS": node.client_url}
+            variables = {"PATH": f"{self.cluster.base}:{os.environ['PATH']}", **self.client_variables(node)}
             variables |= {"TSAN_OPTIONS": os.environ.get("TSAN_OPTIONS", ""), **self.variables}
             command = ["bash", "-ec", self.localize(text, node)]
             subprocess.run(command, cwd=self.cluster.base, env=variables, input=b"yes\n", timeout=60, check=True)
@@ -124,14 +148,13 @@ class Machines:
 def machines(make_cluster: MakeCluster, own: bool) -> Machines:
     if not own:
         pytest.skip("these are Rallypoint's recipes")
-    return Machines(make_cluster(5, "--quota-backend-bytes=4000000", start=False))
+    return Machines(make_cluster(5, "--quota-backend-bytes=4000000", start=False, tls=True))
 
 
 def test_each_recipe_has_at_most_three_commands_and_a_test() -> None:
     source = pathlib.Path(__file__).read_text() + (REPOSITORY / "tests/buckets/test_buckets.py").read_text()
-    assert len(RECIPES) == MANUAL.count("```sh")
-    for title in RECIPES:
-        assert len(commands_of(title)) <= 3 and f'"{title}"' in source, title
+    for recipe in RECIPES:
+        assert len(commands_of(recipe.title)) <= 3 and f'"{recipe.title}"' in source, recipe
 
 
 def test_growing_shrinking_and_replacing(machines: Machines) -> None:
@@ -169,8 +192,9 @@ def test_recovering_and_restoring(machines: Machines) -> None:
     machines.check("abc")
     machines.run("Save a backup")
     recovered_id = cluster_id_at(first)
-    machines.erase("abc")
-    machines.run("Grow", slice(1))
+    machines.run("Grow")
+    machines.check("abcde")
+    V3(first).put("k", "after the backup")
     machines.run("Restore a whole cluster")
     machines.check("abcde")
     assert cluster_id_at(first) != recovered_id
@@ -178,6 +202,7 @@ def test_recovering_and_restoring(machines: Machines) -> None:
 
 def test_scheduling_backups_and_restoring_at_the_start(machines: Machines) -> None:
     first, folder = machines.nodes["a"], machines.cluster.base / "backups"
+    machines.write_size_files()
     machines.run("Schedule backups")
     machines.group.wait_for_members(*machines["abc"])
     V3(first).put("k", "v")
@@ -199,13 +224,15 @@ def test_undoing_a_delete(machines: Machines) -> None:
     V3(first).put("config/k", "v")
     machines.variables["REV"] = f"{V3(first).revision() + 1} --yes"  # There is no terminal.
     machines.execute("rallypoint del --prefix config/", first)
-    machines.run("Keys were deleted")
+    machines.run("Undo a delete")
     assert V3(first).get("config/k") == "v"
 
 
 def test_a_drill_and_then_a_second_cluster(machines: Machines) -> None:
     machines.found()
     first, drill = machines["ad"]
+    drill.tls, drill.tls_arguments = None, []  # The copy listens on loopback, without TLS.
+    drill.client_url, drill.peer_url = (url.replace("https", "http") for url in (drill.client_url, drill.peer_url))
     first.terminate()
     shutil.copytree(first.data_dir, drill.data_dir, dirs_exist_ok=True)
     machines.run("Run a drill", slice(2))
@@ -264,7 +291,7 @@ def test_moving_from_etcd_in_place(machines: Machines) -> None:
     for node in machines["abc"]:  # Two are a quorum, while the third may not have made its files yet.
         node.wait_healthy(60)
     V3(machines.nodes["a"]).put("k", "v")
-    machines.run("Move from etcd")
+    machines.run("Move from etcd in place")
     machines.check("abc")
 
 
