@@ -8,6 +8,16 @@
 //   - Above half of a pool, stalled connections end. Above three quarters, large requests are refused and
 //     large answers wait. The last quarter is for connections that hold little.
 //
+// A connection is stalled if it has sent or read less than 16 KiB in 5 s. Above three quarters of its share,
+// its streams other than the long answer are reset. It ends when long answers take over a quarter of the
+// memory. Half-received gRPC messages cannot wait for each other, so one of them is refused.
+//
+// One large revision of a watch can be the long answer. It is encoded at once, but the JSON gateway converts
+// its fragments only as the client reads them. The answer of an etcd range or directory from 8 MiB on is
+// freed as it is sent. Other messages count until their last byte is sent, and a held call until it ends.
+// Answers for agents never wait. Of a worker store's answers only lists, gets and merged reads wait, and the
+// last two pass after 5 s.
+//
 // Any thread may use an account. No event reports free memory, so waiting code asks again at each tick.
 // The pools must outlive all charges.
 #pragma once

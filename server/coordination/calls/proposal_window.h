@@ -8,7 +8,8 @@
 // proposal until it is applied, which is a round trip. The rate is what was applied meanwhile. Distant
 // members and slow syncs add a fixed delay, which a smaller window would not shorten, so the target is at
 // least twice that delay. A lasting load hides it. So, as in BBR, all members with a full window drain it
-// now and then, at the same cluster time.
+// now and then, at the same cluster time. Below a few MB/s and in the first seconds of an overload, the
+// target is up to 250 ms, because small batches cost throughput.
 //
 // Pure. Owned by Proposals.
 #pragma once
