@@ -1,0 +1,57 @@
+"""deploy/quickstart runs to its end with an existing binary, and leaves nothing behind."""
+
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+
+import pytest
+from cluster import REPOSITORY, find_binary, find_c_library, free_ports
+from training import PYTHON
+
+PORT_SPAN = 22  # The members take P, P+10 and P+20, and the ports above these.
+
+
+def find_first_port() -> int:
+    while True:
+        ports = free_ports(PORT_SPAN)
+        if ports[-1] - ports[0] == PORT_SPAN - 1:
+            return int(ports[0])
+
+
+def run_quickstart(folder: pathlib.Path, *arguments: str, **variables: str) -> str:
+    environment = {**os.environ, "TMPDIR": str(folder), "RALLYPOINT_TORCH_PYTHON": PYTHON, **variables}
+    command = [str(REPOSITORY / "deploy" / "quickstart"), "--port", str(find_first_port()), *arguments]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert re.findall(r"the watch prints: (.*)", done.stdout) == ["PUT demo/alive", "PUT demo/after", "DELETE demo/alive"]
+    return done.stdout
+
+
+def test_the_plug_in_leads_and_the_stop_script_ends_the_kept_cluster(tmp_path: pathlib.Path) -> None:
+    binary = str(find_binary())
+    other_cluster = {"ETCDCTL_CACERT": str(tmp_path / "missing.crt")}
+    printed = run_quickstart(
+        tmp_path, "--keep", RALLYPOINT_BINARY=binary, RALLYPOINT_C_LIBRARY=find_c_library(), **other_cluster
+    )
+    (stop,) = tmp_path.glob("rallypoint-quickstart.*/stop")
+    put = re.findall(r"(?m)^ +(.* put greeting hello)$", printed)[0]
+    try:
+        assert "--rdzv_backend=rallypoint " in printed and "etcd-v2" not in printed
+        assert re.search(r"verdict .*: rank 1 .* in load_batch", printed)
+        assert subprocess.check_output(put, shell=True, text=True) == "OK\n"
+    finally:
+        subprocess.run([stop], check=True)
+    assert not stop.parent.exists()
+    assert subprocess.run(f"{put} --dial-timeout=1s", shell=True, capture_output=True, check=False).returncode != 0
+
+
+@pytest.mark.variant
+def test_a_binary_without_the_library_trains_with_pytorchs_backend(tmp_path: pathlib.Path) -> None:
+    if subprocess.run([PYTHON, "-I", "-c", "import rallypoint"], capture_output=True, check=False).returncode == 0:
+        pytest.skip("this Python has the package rallypoint")
+    binary = shutil.copy(find_binary(), tmp_path)
+    printed = run_quickstart(tmp_path, RALLYPOINT_BINARY=str(binary), RALLYPOINT_C_LIBRARY="", PYTHONPATH="")
+    assert "--rdzv_backend=etcd-v2 " in printed and "left out: verdicts need the plug-in" in printed
+    assert not list(tmp_path.glob("rallypoint-quickstart.*"))
