@@ -2,79 +2,314 @@
 import difflib
 import math
 import re
-from typing import Any, Dict, List, Optional, Tuple
+from typing import Any, Dict, List, NamedTuple, Optional, Tuple
 
 from ._times import parse_seconds
 from .errors import InvalidArgument
 
-# Key -> (field of the run's config, what it is).
-_SECONDS = {
-    "join_timeout": ("join_timeout_ms", "seconds that a node waits for its round before it gives up, told whom it waited for"),
-    "last_call_timeout": ("last_call_ms", "seconds that a round with the least number of nodes waits for more"),
-    "heartbeat_timeout": ("heartbeat_ms", "seconds of silence after which a node is lost"),
-    "reconnect_timeout": ("reconnect_ms", "seconds in which a node whose connection broke may come back"),
-    "rejoin_timeout": ("rejoin_ms", "seconds that members of a broken round have to stop their workers and come back"),
-    "backoff": ("backoff_ms", "seconds of pause after the first failure; doubles with each one"),
-    "backoff_max": ("backoff_max_ms", "it grows no further"),
-    "flap_window": ("flap_window_ms", "seconds in which flap_failures of one node exclude it"),
-    "cool_down": ("cool_down_ms", "seconds for which it is left out; 0 = never"),
-    "abandon_timeout": ("abandon_ms", "seconds after which a run that all agents have left without an end has failed; 0 = never (default: a day)"),
-    "hang_timeout": ("hang_ms", "seconds without a step after which a worker that reports steps has failed; 0 = never"),
-    "stall_timeout": ("stall_ms", "seconds without progress after which other workers have failed, also before their first step; 0 = never"),
+
+class Key(NamedTuple):
+    """A key of --rdzv_conf. deploy/reference/generate makes docs/reference/rdzv-conf.md from the first three fields."""
+
+    default: str
+    allowed: str
+    meaning: str
+    field: str = ""  # of the run's config, if the key has one; the plug-in only passes it on, and a member checks it
+    hint: str = ""  # what an error message says about the key
+
+
+_CHOICES = {
+    "on_lost": ("stop", "continue", "peers"),
+    "store": ("shared", "local"),
+    "protocol": ("http", "https"),
+    "rank_order": ("text", "numeric"),
 }
-_NUMBERS = {
-    "restart_budget": ("restart_budget", "failures that the whole run may survive; each hour of running gives one back"),
-    "flap_failures": ("flap_failures", "failures of one node in flap_window before its cool-down"),
-    "straggler_steps": ("straggler_steps", "steps behind the median that make a straggler; 0 = nobody is one"),
+
+
+def _one_of(key: str) -> str:
+    return ", ".join(f"`{choice}`" for choice in _CHOICES[key])
+
+
+# All keys by subject. A key that is neither here nor in IGNORED or ALIASES is unknown.
+KEYS: Dict[str, Dict[str, Key]] = {
+    "Rounds and lost nodes": {
+        "join_timeout": Key(
+            "10m", "1ms to 30d",
+            "How long a node waits for a round before it gives up. Spares and drained nodes wait without a limit.",
+            "join_timeout_ms", "seconds that a node waits for its round before it gives up, told whom it waited for",
+        ),
+        "last_call_timeout": Key(
+            "30s", "0 to 1d",
+            "How long a job that has the minimum of --nnodes waits for more nodes. After the loss of a node, the wait "
+            "is shorter.",
+            "last_call_ms", "seconds that a round with the least number of nodes waits for more",
+        ),
+        "reconnect_timeout": Key(
+            "3s", "0 to 1d",
+            "A node is lost if its connection breaks and it does not reconnect within this time.",
+            "reconnect_ms", "seconds in which a node whose connection broke may come back",
+        ),
+        "heartbeat_timeout": Key(
+            "30s", "100ms to 1d",
+            "A node is lost if it is silent for this time. It always gets at least `reconnect_timeout` plus 9 s, or "
+            "plus 18 s after a leader election or the loss of the member that it was connected to.",
+            "heartbeat_ms", "seconds of silence after which a node is lost",
+        ),
+        "rejoin_timeout": Key(
+            "1m", "0 to 1d",
+            "How long the nodes of a failed round have to stop their workers and join again. They always get at least "
+            "`heartbeat_timeout` plus 9 s, so that a silent node has frozen its workers by then.",
+            "rejoin_ms", "seconds that members of a broken round have to stop their workers and come back",
+        ),
+        "abandon_timeout": Key(
+            "1d", "0 to 365d",
+            "An unfinished job fails after this time without agents. 0 means never.",
+            "abandon_ms",
+            "seconds after which a run that all agents have left without an end has failed; 0 = never (default: a day)",
+        ),
+        "on_lost": Key(
+            "`stop`", _one_of("on_lost"),
+            "What happens to the workers when their agent cannot reach the cluster. With `stop` they are frozen. With "
+            "`peers` they run while all agents of their round reach each other and none reaches the cluster; set it "
+            "on all nodes. With `continue` they are never frozen, and also survive the death of their agent.",
+        ),
+    },
+    "Nodes and ranks": {
+        "node_name": Key(
+            "the host name", "up to 256 bytes",
+            "The name by which a restarted agent is recognized and gets its rank back. By default, further agents of "
+            "the job on one host are named `HOST_1` and so on.",
+        ),
+        "topology": Key(
+            "none", "up to 8 labels with `/` between them",
+            "The node's place, widest label first, such as `fabric/rack/host`. The first round assigns the ranks in "
+            "the order of these labels.",
+        ),
+        "rank_order": Key(
+            "`text`", _one_of("rank_order"),
+            "With `numeric`, the first round puts `gpu9` before `gpu10`, as the current c10d does. That adds a last "
+            "`topology` label. Set it on all nodes. Writing `text` silences the warning of an embedded job that its "
+            "order differs from c10d's.",
+        ),
+        "job_key": Key(
+            "none", "up to 4096 bytes",
+            "An agent is refused if its value differs from that of the job's other agents. This keeps out another job "
+            "that uses the same --rdzv_id by mistake. An embedded job derives a default from its hosts or its port.",
+        ),
+        "take_over": Key(
+            "`false`", "`true`, `false`",
+            "With `true`, this agent gets its node's name at once. Use it only if you know that the previous agent of "
+            "that name is gone.",
+        ),
+        "reopen": Key(
+            "not set", "`true`, `false`",
+            "Whether this launch may run a job again that has ended. If the key is not set, it may, unless the job "
+            "was cancelled.",
+        ),
+        "local_world_size": Key(
+            "--nproc_per_node", "1 to 4096",
+            "The number of workers that the cluster shows for this node. It does not change how many start.",
+        ),
+        "data": Key("none", "up to 64 KiB", "Free JSON about this node, which the other nodes can read."),
+    },
+    "The workers' store": {
+        "store": Key(
+            "`shared`", _one_of("store"),
+            "With `shared`, MASTER_ADDR and MASTER_PORT lead to the agent of rank 0. With `local`, they lead to each "
+            "node's own agent on 127.0.0.1. `local` cannot be combined with `on_lost=peers`.",
+        ),
+        "node_address": Key(
+            "--local_addr, or the address from which the node reaches the cluster", "a host name or address",
+            "MASTER_ADDR, if this node has rank 0.",
+        ),
+        "master_port": Key(
+            "a free port from 15100 to 18990", "0 to 65535",
+            "MASTER_PORT, if this node has rank 0. 0 means the default.",
+        ),
+    },
+    "Hangs and progress": {
+        "stall_timeout": Key(
+            "0", "0 to 49d",
+            "The workers restart after this time without progress. 0 means never. It also applies before the first "
+            "step, so set it above your longest start, evaluation and checkpoint. It is refused with `diagnosis=off`.",
+            "stall_ms",
+            "seconds without progress after which other workers have failed, also before their first step; 0 = never",
+        ),
+        "hang_timeout": Key(
+            "0", "0 to 1d",
+            "For scripts that call `job.report()`: the workers restart if one of them reports no step for this time. "
+            "0 means never. If it is set, it replaces `stall_timeout` once the round has reported a step.",
+            "hang_ms", "seconds without a step after which a worker that reports steps has failed; 0 = never",
+        ),
+        "suspect_after": Key(
+            "10s", "a time above 0",
+            "After this time without progress, the agent asks the cluster which rank hangs. That stops no worker. The "
+            "default grows to 30 s after false alarms, and is at most `stall_timeout`.",
+        ),
+        "diagnosis": Key(
+            "not set", "`on`, `off`",
+            "Whether the agent adds its probe to the workers, a module that reports their stacks, exceptions and "
+            "steps. If the key is not set, it does, with one exception: a shell script under --no-python gets no "
+            "probe if `PYTHONPATH` is empty and `stall_timeout` is not set. `on` adds the probe there too, by setting "
+            "`PYTHONPATH`. With `off`, no steps are counted, no slow node is named, and only `hang_timeout` notices a "
+            "hang.",
+        ),
+        "straggler_steps": Key(
+            "0", "0 to 1099511627776",
+            "A worker that is this many steps behind the median is reported as a straggler. 0 means never. It is for "
+            "asynchronous jobs that call `job.report()`, because no rank of a synchronous job falls behind.",
+            "straggler_steps", "steps behind the median that make a straggler; 0 = nobody is one",
+        ),
+        "max_rounds_without_step": Key(
+            "0", "0 to 100",
+            "The job fails when this many rounds in a row have failed without a new step. 0 means never. Give all "
+            "agents the same value, because the one that joined last decides.",
+        ),
+    },
+    "Restarts": {
+        "restart_budget": Key(
+            "100", "0 to 1000000",
+            "How many failures the job survives on all nodes together, including hangs and lost nodes. Each hour that "
+            "a round runs gives one back.",
+            "restart_budget", "failures that the whole run may survive; each hour of running gives one back",
+        ),
+        "backoff": Key(
+            "0", "0 to 1d",
+            "The pause after the first failure. It doubles with each further failure.",
+            "backoff_ms", "seconds of pause after the first failure; doubles with each one",
+        ),
+        "backoff_max": Key(
+            "5m", "0 to 1d",
+            "The longest pause after a failure.",
+            "backoff_max_ms", "it grows no further",
+        ),
+        "cool_down": Key(
+            "0", "0 to 30d",
+            "A node that fails `flap_failures` times within `flap_window` is left out of the rounds for this time. 0 "
+            "leaves no node out.",
+            "cool_down_ms", "seconds for which it is left out; 0 = never",
+        ),
+        "flap_failures": Key(
+            "3", "1 to 1000",
+            "The number of failures of one node that starts its `cool_down`.",
+            "flap_failures", "failures of one node in flap_window before its cool-down",
+        ),
+        "flap_window": Key(
+            "10m", "1ms to 30d",
+            "The time within which those failures count.",
+            "flap_window_ms", "seconds in which flap_failures of one node exclude it",
+        ),
+        "check_command": Key(
+            "none", "a shell command without commas",
+            "The agent runs it before each round. The node takes part only if it exits with 0.",
+        ),
+        "check_timeout": Key(
+            "5m", "a time above 0",
+            "`check_command` has failed if it takes longer. A value above 86,000 s counts as 86,000 s.",
+        ),
+        "warm_restarts": Key(
+            "`false`, or `true` with `warm_imports`", "`true`, `false`",
+            "With `true`, the agent keeps interpreters that have already imported torch. They become the workers of "
+            "the next round.",
+        ),
+        "warm_imports": Key(
+            "none", "names of modules with `+` between them",
+            "Further modules that these interpreters import, such as `lightning+my_package.models`.",
+        ),
+    },
+    "Saves": {
+        "save_timeout": Key(
+            "10m", "a time above 0, up to 1d",
+            "How long all workers have to reach the step of a planned save, and to save. It also limits the wait for "
+            "a worker that is saving when its round ends.",
+        ),
+        "restart_after_signal": Key(
+            "`true`", "`true`, `false`",
+            "With `true`, workers start again if they exit with 0 after an agent of the job got a signal, or after a "
+            "planned save. With `false`, they have finished. Use that for a script that must not run again after its "
+            "end.",
+        ),
+    },
+    "TLS and logins": {
+        "cacert": Key("none", "a file", "The CAs that have signed the members' certificates."),
+        "cert": Key("none", "a file", "This node's client certificate."),
+        "key": Key("none", "a file", "The private key of that certificate."),
+        "server_name": Key("the endpoint's host", "a host name", "The name in the members' certificates."),
+        "protocol": Key(
+            "`http`", _one_of("protocol"),
+            "`https` turns TLS on, with the system's CAs unless `cacert` is set. Each of the keys above turns TLS on "
+            "too, even with `http`.",
+        ),
+        "user": Key("none", "a name", "The user that the agent logs in as."),
+        "password_file": Key("none", "a file", "The file with that user's password."),
+    },
+    "Embedded jobs": {
+        "is_host": Key(
+            "whether the agent runs on the listed host", "`true`, `false`",
+            "Whether this agent starts the member. Use it behind NAT or a service address. It is ignored if "
+            "--rdzv_endpoint lists several hosts.",
+        ),
+        "member_port": Key(
+            "--master_port minus 1013", "0 to 65535, except 2379 and the master port",
+            "The member's port on node 0, in a command with --master_addr or --node_rank. Set it on all nodes. 0 "
+            "means the default.",
+        ),
+        "member_dir": Key(
+            "`/dev/shm`", "a folder",
+            "Where the member creates its temporary folder. If `/dev/shm` has at most 1 GiB free and `TMPDIR` has "
+            "more room, the default is `TMPDIR`.",
+        ),
+        "report_dir": Key(
+            "--log_dir", "a folder, or `/dev/null`",
+            "Where the job's report is saved as HTML and JSON. With `/dev/null`, or without a folder, none is saved.",
+        ),
+        "read_timeout": Key(
+            "none", "a time",
+            "An agent waits for the first answer of the members for this time or `join_timeout`, whichever is longer.",
+        ),
+        "timeout": Key(
+            "900", "whole seconds",
+            "The default of `join_timeout` in a command with --master_addr or --node_rank, as with plain torchrun. It "
+            "has no effect in other commands.",
+        ),
+        "store_type": Key(
+            "none", "`file`",
+            "As in c10d, --rdzv_endpoint is then a path that all nodes share. The first agent starts the only member, "
+            "and writes its address to `PATH.rallypoint`. Other values have no effect.",
+        ),
+    },
+    "torchft": {
+        "lighthouse": Key(
+            "none", "a name, not a URL",
+            "The name of the Lighthouse that all replica groups of the job share. The keys below need it.",
+            hint="the name of the Lighthouse that all replica groups of a torchft job share",
+        ),
+        "lighthouse_min_replicas": Key(
+            "none", "1 to 1024",
+            "The fewest replica groups that form a quorum. It is required with `lighthouse`.",
+            hint="the fewest replica groups that form a quorum",
+        ),
+        "lighthouse_join_timeout": Key(
+            "1m", "0 to 1d",
+            "How long a majority of the groups waits for living groups that have not yet asked for a quorum.",
+        ),
+        "lighthouse_heartbeat_timeout": Key(
+            "5s", "1ms to 1d",
+            "This group counts as dead after this time of silence. Below 3 s, the failure of a member can exclude the "
+            "group for some steps.",
+        ),
+    },
+    "Keys of c10d": {
+        "keep_alive_interval": Key(
+            "5s", "0 to 65535s",
+            "If this time, multiplied by `keep_alive_max_attempt`, is above 30 s, the product is the default of "
+            "`heartbeat_timeout`.",
+        ),
+        "keep_alive_max_attempt": Key("3", "0 to 65535", "The factor for `keep_alive_interval`."),
+    },
 }
-_LIGHTHOUSE_KEYS = {
-    "lighthouse": "the name of the Lighthouse that all replica groups of a torchft job share",
-    "lighthouse_min_replicas": "the fewest replica groups that form a quorum",
-    "lighthouse_join_timeout": "seconds that a quorum waits for living groups that have not asked (default: 60)",
-    "lighthouse_heartbeat_timeout": "seconds of silence after which a group is dead (default: 5)",
-}
-_OTHERS = {
-    "node_name": "this node's identity over restarts; ranks hang on it (default: the host's name, and a number if it has several agents of the run)",
-    "topology": "labels of where it is, widest first, with / between: fabric/rack/host",
-    "rank_order": "text (default): gpu10 gets its first rank before gpu9; numeric: after it, as with the current c10d",
-    "job_key": "what must be equal for all who meet under this id; another job's agents are refused",
-    "local_world_size": "workers on this node, for display (default: torchrun's --nproc_per_node)",
-    "take_over": "true: whoever had this node's name before is known to be gone",
-    "reopen": "true: opens the run again if an earlier launch has closed it (default: it is opened again unless it was cancelled)",
-    "max_rounds_without_step": "the job fails after so many rounds in a row that broke without a new step; 0 = never (default)",
-    "on_lost": "stop (default): workers are frozen while the cluster may have given this node up; continue: they are not; peers: they run while all agents of their round reach each other, and none reaches the cluster",
-    "warm_restarts": "true: interpreters that have imported torch wait for the next round",
-    "warm_imports": "further modules that they import, with + between them; turns warm_restarts on",
-    "diagnosis": "on (default): a thread in each worker tells the agent where it stands and what it has raised; off: workers get none",
-    "suspect_after": "seconds without progress after which this agent asks for a verdict (default: 10, or stall_timeout if that is shorter)",
-    "save_timeout": "seconds in which all workers must reach the step of a planned save, and save (600)",
-    "restart_after_signal": "true (default): workers that exit with 0 after an agent got a signal, or after a planned save, start again; false: they have finished",
-    "store": "shared (default): MASTER_ADDR and MASTER_PORT lead to rank 0's node; local: to each node's own agent",
-    "node_address": "MASTER_ADDR if this node has rank 0 (default: --local_addr, or the address that reaches the cluster)",
-    "master_port": "MASTER_PORT if this node has rank 0 (default: a free port)",
-    "check_command": "a shell command that runs before each round; a node on which it fails gets no seat",
-    "check_timeout": "seconds after which check_command has failed (300)",
-    "data": "free JSON about this node for the others",
-    **_LIGHTHOUSE_KEYS,
-    "protocol": "https: use TLS even if no certificate is named",
-    "cacert": "file with the CAs of the members",
-    "cert": "file with this node's certificate",
-    "key": "file with its private key",
-    "server_name": "the name in the members' certificates (default: the endpoint's host)",
-    "user": "the user that the agent logs in as",
-    "password_file": "file with that user's password",
-    "timeout": "torchrun's own; not used",
-    "read_timeout": "with rallypoint-embedded: seconds that a node waits for the listed hosts, if that is longer than join_timeout",
-    "is_host": "with rallypoint-embedded and one host: whether this agent starts the member (default: if it runs on that host)",
-    "member_dir": "with rallypoint-embedded: the place for the member's temporary folder (default: /dev/shm, or TMPDIR if that has more room)",
-    "report_dir": "with rallypoint-embedded: the folder for the job's report as HTML and JSON (default: --log_dir; without that, or with /dev/null, none is saved)",
-    "member_port": "with rallypoint-embedded and --master_addr or --node_rank: the member's port on node 0 (default: --master_port minus 1013)",
-    "keep_alive_interval": "of c10d; times keep_alive_max_attempt, it can lengthen the default heartbeat_timeout",
-    "keep_alive_max_attempt": "see keep_alive_interval",
-}
-_CHOICES = {"on_lost": ("stop", "continue", "peers"), "store": ("shared", "local"), "protocol": ("http", "https"), "rank_order": ("text", "numeric")}
-# Keys of torch's own backends -> why they have no effect here.
-_IGNORED = {
+# Keys of torch's own backends -> why they have no effect here. The embedded backend takes store_type out before.
+IGNORED = {
     "close_timeout": "closing a run waits for no other node",
     "store_type": "the store is in the cluster",
     "use_libuv": "the store is in the cluster",
@@ -82,7 +317,14 @@ _IGNORED = {
     "rank": "the cluster assigns the ranks",
     "etcd_prefix": "runs are not stored under keys; --rdzv_id separates jobs",
 }
-_ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user", "min_replicas": "lighthouse_min_replicas"}
+ALIASES = {"ca_cert": "cacert", "ssl_cert": "cert", "ssl_cert_key": "key", "username": "user", "min_replicas": "lighthouse_min_replicas"}
+
+_ALL = {name: key for keys in KEYS.values() for name, key in keys.items()}
+# Key -> (field of the run's config, hint).
+_SECONDS = {name: (key.field, key.hint) for name, key in _ALL.items() if key.field.endswith("_ms")}
+_NUMBERS = {name: (key.field, key.hint) for name, key in _ALL.items() if key.field and name not in _SECONDS}
+_OTHERS = [name for name, key in _ALL.items() if not key.field and name not in IGNORED]
+_LIGHTHOUSE_KEYS = {name: key.hint for name, key in KEYS["torchft"].items()}
 _HEARTBEAT_DEFAULT_MS = 30_000
 
 
@@ -93,11 +335,11 @@ _NODES = {
 
 
 def main_key(key: str) -> str:
-    return _ALIASES.get(key, key)
+    return ALIASES.get(key, key)
 
 
 def is_known(key: str) -> bool:
-    return any(main_key(key) in keys for keys in (_SECONDS, _NUMBERS, _OTHERS, _IGNORED))
+    return any(main_key(key) in keys for keys in (_SECONDS, _NUMBERS, _OTHERS, IGNORED))
 
 
 def hint_for(key: str, config: Dict[str, Any]) -> str:
@@ -173,7 +415,7 @@ def as_written(field: str, value: int) -> str:
 
 def notes(others: Dict[str, Any]) -> List[str]:
     """Explains the accepted keys that have no effect."""
-    return [f"{key} is ignored, because {_IGNORED[key]}" for key in others if key in _IGNORED]
+    return [f"{key} is ignored, because {IGNORED[key]}" for key in others if key in IGNORED]
 
 
 def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
@@ -212,7 +454,7 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
             others[key] = _positive_seconds(key, value)
             if others[key] > 24 * 3600:
                 raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is more than a day")
-        elif key in _OTHERS or key in _IGNORED:
+        elif key in _OTHERS or key in IGNORED:
             others[key] = value
         else:
             raise _unknown_key(key, config)

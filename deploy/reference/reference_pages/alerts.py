@@ -1,14 +1,14 @@
-"""ALERTS.md, from the rules for Prometheus. They use little of YAML, so the generator needs no parser for it."""
+"""alerts.md, from the rules for Prometheus. They use little of YAML, so the generator needs no parser for it."""
 
 import re
 
 from . import markdown
 from .sources import find, read
 
-RULES = "helm/rallypoint/files/alerts.yaml"
+RULES = "deploy/helm/rallypoint/files/alerts.yaml"
 INTRODUCTION = f"""\
-These are the rules of [alerts.yaml](../{RULES}). [Monitoring](../MONITORING.md#set-it-up) says how to load them, and
-[Metrics](METRICS.md) describes the series. An alert fires when its condition has held for its duration.
+These are the rules of [alerts.yaml](../../{RULES}). [Monitoring](../operations/monitoring.md#set-it-up) says how to load them, and
+[Metrics](metrics.md) describes the series. An alert fires when its condition has held for its duration.
 Each series in a condition also has the selector `job="rallypoint"`, which this page leaves out."""
 
 
@@ -25,7 +25,7 @@ def message_text(template: str) -> str:
 
 def make_page(_binary: str) -> str:
     index, blocks = [], []
-    for group in read("deploy/" + RULES).split("\n  - name: ")[1:]:
+    for group in read(RULES).split("\n  - name: ")[1:]:
         heading, *rules = group.split("- alert: ")
         blocks.append(f"## Group {heading.split()[0]}")
         for rule in rules:
@@ -43,4 +43,4 @@ def make_page(_binary: str) -> str:
                 "**What to do:** " + message_text(value_of("description", rule, name)),
             ]
     overview = markdown.table(["alert", "severity", "duration", "message"], index)
-    return markdown.page("Alerts", "deploy/" + RULES, [INTRODUCTION, overview, *blocks])
+    return markdown.page("Alerts", RULES, [INTRODUCTION, overview, *blocks])

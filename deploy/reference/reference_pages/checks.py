@@ -1,4 +1,4 @@
-"""CHECKS.md, from the comments in the doctor's table of checks and the constants that they name in braces."""
+"""checks.md, from the comments in the doctor's table of checks and the constants that they name in braces."""
 
 import math
 import re
@@ -8,7 +8,7 @@ from .sources import REPOSITORY, SourceError, find, read
 
 TABLE = "server/doctor/findings.cc"
 INTRODUCTION = """\
-[`rallypoint doctor`](../DOCTOR.md) runs these checks in this order. The names do not change, so scripts and `--ignore` can use them.
+[`rallypoint doctor`](../operations/doctor.md) runs these checks in this order. The names do not change, so scripts and `--ignore` can use them.
 An error means that something does not work. A warning means that the cluster works, but is at risk. A note may be intended."""
 # The end of a constant's name, or a function of Duration, gives its unit.
 SECONDS_PER_UNIT = {"Seconds": 1, "Us": 1e-6, "Duration::seconds": 1, "Duration::millis": 1e-3}

@@ -1,4 +1,4 @@
-"""COMMANDS.md, from the help that the binary prints from its table of commands (client/cli/help.cc)."""
+"""commands.md, from the help that the binary prints from its table of commands (client/cli/help.cc)."""
 
 import re
 import textwrap
@@ -8,10 +8,10 @@ from .sources import SourceError, find, run
 
 SHARED_OPTIONS = "Options of all commands"
 INTRODUCTION = f"""\
-With a command, `rallypoint` is a client. Without one, it starts a member, which has [its own options](OPTIONS.md).
+With a command, `rallypoint` is a client. Without one, it starts a member, which has [its own options](options.md).
 `rallypoint COMMAND --help` prints the same texts as this page. Each command that calls a cluster also takes the
 {markdown.link(SHARED_OPTIONS, "options of all commands")}, such as `--endpoints`.
-[The guide to the command line](../../client/cli/README.md) has the output formats and the exit codes."""
+[The guide to the command line](../clients/command-line.md) has examples, and [another page](cli-output.md) has the output formats and exit codes."""
 
 
 def entries_of(text: str) -> dict[str, str]:

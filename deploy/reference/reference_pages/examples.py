@@ -1,4 +1,4 @@
-"""The bodies of the curl examples in RPCS.md. Each RPC needs one, and tests/process/project/test_reference.py sends them."""
+"""The bodies of the curl examples in rpcs.md. Each RPC needs one, and tests/process/project/test_reference.py sends them."""
 
 from typing import Any
 

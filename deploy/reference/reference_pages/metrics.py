@@ -1,4 +1,4 @@
-"""METRICS.md, from the /metrics of a cluster that is brought into a state in which it exports every series."""
+"""metrics.md, from the /metrics of a cluster that is brought into a state in which it exports every series."""
 
 import dataclasses
 import itertools
@@ -13,9 +13,36 @@ from .examples import EXAMPLES, JOB
 from .sources import REPOSITORY, SourceError
 
 INTRODUCTION = """\
-Each member serves these metrics at `/metrics`. [Monitoring](../MONITORING.md) says how to scrape and combine them.
+Each member serves these metrics at `/metrics`. [Monitoring](../operations/monitoring.md) says how to scrape them.
 A histogram has the series `NAME_bucket`, `NAME_sum` and `NAME_count`. A metric is missing while it has no value.
-For example, those of backups need `--backup-dir`, and those of certificates need TLS."""
+For example, those of backups need `--backup-dir`, and those of certificates need TLS.
+
+- The bucket bounds of all histograms double from 0.1 ms to 6.6 s.
+- The values about the disk and the certificates are up to 3 s old.
+- The label `use` of a certificate is `client port`, `client CA`, `peer port`, `peer client` or `peer CA`, or names an
+  intermediate CA. The value follows a renewed file.
+- In the labels `run` and `prefix`, a control character other than a line feed becomes text such as `\\x1b`. A backslash
+  before an `x` becomes `\\x5c`, so different names keep different series.
+- `etcd_server_request_duration_seconds` covers the v3 requests about keys, users and alarms, and the grants and
+  revocations of leases. In `etcd_server_apply_duration_seconds`, all changes of users and roles have the `op` `Auth`.
+- `/debug/vars` has `raft.status` and `file_descriptor_limit`, and needs the same login as `/metrics`."""
+GROUP_INTRODUCTIONS = {
+    "Jobs": """\
+All members export the same values about jobs, so combine them with `max`, never with `sum`:
+`max by (run) (rallypoint_job_nodes)`. The label `run` is the id of the job.
+
+- The values are up to a second old. A member that is catching up or has no leader exports none.
+- The label `state` of `rallypoint_job_state` is `forming`, `running`, `degraded`, `checkpointing` or `restarting`.
+- `rallypoint_job_needs_attention` exists only for the jobs that the console lists under Attention. Its label `status`
+  is `failing`, `failed`, `stalled`, `stopped`, `slow`, `waiting` or `restarting`.
+- At most 500 jobs have series. A job that needs attention or has restarted displaces the youngest healthy one, or else
+  one with less serious trouble. A member examines 2,000 jobs a second for that. Besides these, the last 500 jobs that
+  have failed within an hour keep `rallypoint_job_needs_attention`.
+- Steps are the optimizer steps that the agents count, unless the workers call `job.report(step=...)`. Only reported
+  steps have a lag.
+- Without any steps, the goodput is an upper bound, and is exported only below 0.8.
+- When a stalled job goes on by itself, its lost time moves from the part `detection` to `paused`.""",
+}
 # A metric is in the first group whose pattern matches the start of its name.
 GROUPS = {
     "Jobs": "rallypoint_job",
@@ -115,7 +142,8 @@ def make_page(binary: str) -> str:
         heading = next(heading for heading, pattern in GROUPS.items() if re.match(pattern, name))
         row = [f"{markdown.target(name)}`{name}`", metric.type, labels_text(name, metric), markdown.prose(metric.help)]
         rows[heading].append(row)
-    blocks = [INTRODUCTION, markdown.contents(GROUPS)]
+    blocks = [INTRODUCTION, "The metrics are in these groups:", markdown.contents(GROUPS)]
     for heading, group in rows.items():
-        blocks += [f"## {heading}", markdown.table(["metric", "type", "labels", "meaning"], group)]
+        table = markdown.table(["metric", "type", "labels", "meaning"], group)
+        blocks += [f"## {heading}", GROUP_INTRODUCTIONS.get(heading, ""), table]
     return markdown.page("Metrics", "the /metrics of running members", blocks)

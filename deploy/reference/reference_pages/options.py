@@ -1,4 +1,4 @@
-"""OPTIONS.md, from `--help-markdown`, which the binary prints from its table of options."""
+"""options.md, from `--help-markdown`, which the binary prints from its table of options."""
 
 import re
 
@@ -6,8 +6,8 @@ from . import markdown
 from .sources import find, run
 
 INTRODUCTION = """\
-`rallypoint [OPTIONS]` starts a member. With [a command](COMMANDS.md), the program is a client.
-[`--check-config`](../DOCTOR.md#check-a-configuration) checks options without a start."""
+`rallypoint [OPTIONS]` starts a member. With [a command](commands.md), the program is a client.
+[`--check-config`](../operations/doctor.md#check-a-configuration) checks options without a start."""
 COLUMNS = "| option | default | meaning |\n|---|---|---|\n"
 
 

@@ -1,4 +1,4 @@
-"""RPCS.md, from rendezvous/methods.h, the protos, and the table of etcd's services."""
+"""rpcs.md, from rendezvous/methods.h, the protos, and the table of etcd's services."""
 
 import collections
 import dataclasses
@@ -13,16 +13,16 @@ from .sources import SourceError, find, read
 ETCD_HEADING = "etcd's RPCs"
 INTRODUCTION = f"""\
 Each client port serves these RPCs of the package `rallypoint.v1`, and {markdown.link(ETCD_HEADING)}, as gRPC and as JSON.
-The [client libraries](../../client/README.md) call them for you, and add retries and heartbeats.
+The client libraries for [Python](../clients/python.md), [C++](../clients/cpp.md) and [C](../clients/c.md) call them for you, and add retries and heartbeats.
 
 - To use JSON, send the request with `POST` to the JSON path.
 - `bytes` are in base64, and enums are names. Answers have 64-bit numbers as strings, and leave out fields that are 0 or empty.
 - An error has an HTTP status other than 200, and a body with `message` and the gRPC `code`.
-- *Access* says what the caller needs while authentication is on. Then add `-u USER:PASSWORD` to curl. See [Permissions](../PERMISSIONS.md).
+- *Access* says what the caller needs while authentication is on. Then add `-u USER:PASSWORD` to curl. See [Permissions](permissions.md).
 - A *run* is the rendezvous of a job, and has the job's id. In these messages, a `Member` is a node of a run."""
 ETCD_INTRODUCTION = """\
 These have the messages of etcd's v3 API, which are in [storage/etcd_api](../../storage/etcd_api).
-[The page about etcd](../ETCD.md) lists the differences. This sets the key `key` to `value`, and reads it:"""
+[The page about etcd](etcd-differences.md) lists the differences. This sets the key `key` to `value`, and reads it:"""
 # The values of Rights in rendezvous/method.h, and of Permission in server/clients/rpc/requester.h.
 ACCESS = {
     "kReadRun": "the right to read the job",
@@ -111,7 +111,9 @@ def rpc_blocks(method: Method, row: Row, types: TypeTexts) -> list[str]:
         raise SourceError(f"the RPC {method.name} needs a comment above it in its proto")
     facts = [f"- gRPC: `{row.grpc_path}`", f"- JSON: `POST {row.json_path}`", f"- Access: {row.access}"]
     if row.cluster_version > 1:
-        facts.append(f"- It needs [cluster version](../UPGRADES.md) {row.cluster_version}.")
+        facts.append(
+            f"- It needs [cluster version](compatibility.md#releases-and-cluster-versions) {row.cluster_version}."
+        )
     return [
         f"### {method.name}",
         *paragraphs(method.comment),

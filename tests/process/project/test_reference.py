@@ -1,4 +1,4 @@
-"""The pages of deploy/reference are current and complete, and their examples work."""
+"""The generated pages of docs/reference are current and complete, and their examples work."""
 
 import difflib
 import itertools
@@ -15,12 +15,12 @@ from auth_clients import gateway_paths, message_class, methods
 from cluster import REPOSITORY, Cluster, wait_for, wait_for_newest_version
 from google.protobuf import json_format
 
-FOLDER = REPOSITORY / "deploy/reference"
-sys.path.append(str(FOLDER))
+sys.path.append(str(REPOSITORY / "deploy/reference"))
 
-from reference_pages import FILES, PAGES, markdown, members
+from reference_pages import FILES, FOLDER, PAGES, markdown, members, rdzv_conf, sources
 
 NOT_FOUND = 5
+DAY_MS = 86_400_000
 # These examples need more than a running job.
 EARLIER_CALLS = {
     "Rendezvous.Reopen": ["Rendezvous.Close"],
@@ -41,7 +41,7 @@ def headings(text: str) -> list[str]:
 
 def curl_lines() -> dict[str, list[str]]:
     """By the heading above them."""
-    parts = re.split(r"(?m)^#+ (.*)", page("RPCS.md"))[1:]
+    parts = re.split(r"(?m)^#+ (.*)", page("rpcs.md"))[1:]
     return {heading: re.findall(r"(?m)^curl .*", text) for heading, text in zip(parts[::2], parts[1::2], strict=True)}
 
 
@@ -49,7 +49,7 @@ def curl_lines() -> dict[str, list[str]]:
 def test_page_is_current(binary: str, name: str) -> None:
     changes = difflib.unified_diff(page(name).splitlines(), FILES[name](binary).splitlines(), lineterm="", n=0)
     if lines := list(itertools.islice(changes, 2, 40)):
-        hint = f"deploy/reference/{name} is out of date; run `deploy/reference/generate {binary}`, and commit the page"
+        hint = f"docs/reference/{name} is out of date; run `deploy/reference/generate {binary}`, and commit the page"
         pytest.fail("\n".join([hint, *lines]), pytrace=False)
 
 
@@ -60,7 +60,7 @@ def test_each_link_has_one_target(name: str) -> None:
     assert sorted(anchors) == sorted(set(anchors))
     for path, anchor in re.findall(r"\]\(([^)#]*)#?([^)]*)\)", text):
         target = FOLDER / (path or name)
-        assert target.exists()
+        assert target.exists(), path
         assert not anchor or anchor in map(markdown.anchor, headings(target.read_text("utf-8")))
 
 
@@ -73,7 +73,7 @@ def test_each_check_of_the_doctor_is_described(make_cluster: Callable[..., Clust
         return list(dict.fromkeys(finding["check"] for finding in findings))
 
     wait_for("the size file is read", lambda: "size" in checks(), 30)
-    assert checks() == headings(page("CHECKS.md"))[1:]
+    assert checks() == headings(page("checks.md"))[1:]
 
 
 def test_each_option_and_json_path_is_listed(binary: str) -> None:
@@ -81,8 +81,39 @@ def test_each_option_and_json_path_is_listed(binary: str) -> None:
     listing, _examples = subprocess.check_output([binary, "--help"], text=True).split("\nExamples:")
     options = re.findall(r"(?m)^  (?:-h,)? {0,12}(--[\w-]+)", listing)
     assert "--backup-interval" in options
-    assert set(options) <= set(re.findall(r"(?m)^\| (?:<a .*?</a>)?`(?:-h, )?(--[\w-]+)", page("OPTIONS.md")))
-    assert set(gateway_paths().values()) <= set(re.findall(r"`(?:POST )?(/[\w/-]+)`", page("RPCS.md")))
+    assert set(options) <= set(re.findall(r"(?m)^\| (?:<a .*?</a>)?`(?:-h, )?(--[\w-]+)", page("options.md")))
+    assert set(gateway_paths().values()) <= set(re.findall(r"`(?:POST )?(/[\w/-]+)`", page("rpcs.md")))
+
+
+def test_the_keys_of_a_job_have_the_stated_defaults_and_ranges(make_cluster: Callable[..., Cluster]) -> None:
+    """The member applies these, so the plug-in's table only describes them."""
+    member = make_cluster(1).nodes[0]
+    wait_for_newest_version(member)
+    conf = rdzv_conf.load_conf()
+    keys = {name: key for subject in conf.KEYS.values() for name, key in subject.items() if key.field}
+    line = curl_lines()["Rendezvous.Join"][0]
+    body, runs = line.split("'")[1], itertools.count()
+
+    def join(config: dict[str, int]) -> Any:
+        request = {**json.loads(body), "run": f"run-{next(runs)}", "config": config}
+        answer = members.run_curl(line.replace(body, json.dumps(request)), member.client_url)
+        if "error" in answer:
+            return None
+        described = members.call(member.client_url, "/rallypoint/v1/rendezvous/describe", {"run": request["run"]})
+        return described["run"]["config"]
+
+    # The client library asks for a longer heartbeat than a member would choose.
+    seconds = re.findall(r"kDefaultHeartbeat = Duration::seconds\((\d+)\)", sources.read("raft/base/liveness.h"))[0]
+    defaults = join({"heartbeat_ms": 1000 * int(seconds)})
+    for name, key in keys.items():
+        texts = (key.default, *key.allowed.split(" to "))
+        default, least, most = (conf.of_run({name: text})[key.field] for text in texts)
+        assert int(defaults.get(key.field, 0)) == default, name
+        assert join({key.field: most}), name
+        assert join({key.field: least}), name
+        assert not join({key.field: least - 1}), name
+        # The range of stall_timeout is that of its field, rounded down to days.
+        assert not join({key.field: most + (DAY_MS if name == "stall_timeout" else 1)}), name
 
 
 def test_examples_have_only_known_fields() -> None:
