@@ -157,7 +157,7 @@ def test_keep_is_refused_below_cluster_version_5(make_cluster: Callable[..., Clu
 def test_the_driver_of_the_manual_reads_no_old_result(
     make_cluster: Callable[..., Cluster], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    manual = (REPOSITORY / "client" / "python" / "TORCHRUN.md").read_text().partition("### Avoid an old result")[2]
+    manual = (REPOSITORY / "docs" / "training" / "store.md").read_text().partition("## Avoid an old result")[2]
     driver = re.findall(r"```python\n(.*?)```", manual, re.DOTALL)[0]
     node = make_cluster(1).nodes[0]
     with Client(node.client_url) as client:
