@@ -13,33 +13,34 @@ from .binary import Binary
 from .image import ETCD_NAMES, list_etcds_paths
 from .libraries import read_licenses
 
-LOCAL_LINK = re.compile(r"!?\[(?P<text>[^\]]*)\]\((?P<path>[\w./-]+)(?P<anchor>#[^)]*)?\)")
+LOCAL_LINK = re.compile(r"(?P<mark>!?)\[(?P<text>[^\]]*)\]\((?P<path>[\w./-]+)(?P<anchor>#[^)]*)?\)")
 README = b"""# Rallypoint
 
 A replicated key-value store that replaces etcd, and a rendezvous service for torchrun.
 
 `./rallypoint` starts one member on this machine, and `./rallypoint --help` lists the options.
-[Install a cluster](manual/INSTALL.md), and then [operate it](manual/OPERATIONS.md).
+[Install a cluster](manual/operations/install.md), or see the [other pages of the manual](manual/README.md).
 Put the folder `etcd-names` into `PATH` for scripts that call `etcd`, `etcdctl` or `etcdutl`.
 """
 
 
 def read_manuals() -> dict[str, bytes]:
-    """Returns the manuals of deploy/ and the files that they link to. A link to any other file becomes plain text."""
+    """Returns the pages of docs/ and the files that they link to. A link to any other file becomes plain text."""
     root = REPOSITORY.resolve()
-    places = {path: f"manual/{path.name}" for path in root.glob("deploy/*.md")}
+    places = {path: f"manual/{path.relative_to(root / 'docs')}" for path in root.glob("docs/**/*.md")}
     for manual in list(places):
         for link in LOCAL_LINK.finditer(manual.read_text("utf-8")):
             target = (manual.parent / link["path"]).resolve()
             if target.is_file():
-                places.setdefault(target, f"manual/reference/{target.relative_to(root)}")
+                places.setdefault(target, f"manual/source/{target.relative_to(root)}")
 
     def read(path: Path) -> bytes:
         def relink(link: re.Match[str]) -> str:
             place = places.get((path.parent / link["path"]).resolve())
             if place is None:
                 return link["text"]
-            return f"[{link['text']}]({os.path.relpath(place, os.path.dirname(places[path]))}{link['anchor'] or ''})"
+            target = os.path.relpath(place, os.path.dirname(places[path]))
+            return f"{link['mark']}[{link['text']}]({target}{link['anchor'] or ''})"
 
         return LOCAL_LINK.sub(relink, path.read_text("utf-8")).encode() if path.suffix == ".md" else path.read_bytes()
 

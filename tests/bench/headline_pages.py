@@ -32,7 +32,9 @@ def describe_fast_loads(results: Results, server: str) -> str:
     return f"stays below {P99_MS_MAX} ms up to {fast[-1]['row']:,} writes a second"
 
 
-def format_summary(results: Results) -> str:
+def describe_results(results: Results) -> dict[str, str]:
+    """Returns a few sentences for each main result."""
+
     def median(server: str, row: str, figure: str) -> str:
         return show(results.median(server, row, figure))
 
@@ -40,26 +42,37 @@ def format_summary(results: Results) -> str:
         return show(float(f"{results.median(server, row, figure):.2g}")) + " s"
 
     times = results.times
-    return (
-        f"- Under a model of Kubernetes' load, with watches and compactions, Rallypoint takes {times('mix', 'writes/s')} "
-        f"times as many writes as {results.versions['etcd']}: {median(OURS, 'mix', 'writes/s')} a second with a p99 of "
-        f"{median(OURS, 'mix', 'p99, ms')} ms, against {median('etcd', 'mix', 'writes/s')} "
-        f"with {median('etcd', 'mix', 'p99, ms')} ms.\n"
-        f"- As the offered load rises, its p99 {describe_fast_loads(results, OURS)}. "
-        f"etcd's {describe_fast_loads(results, 'etcd')}.\n"
-        f"- It serves {times('put-64', 'rate')} times as many small puts as etcd, and {times('get-64', 'rate')} times "
-        f"as many gets. When the client batches them, the ratios are {times('put-packed', 'rate')} "
-        f"and {times('get-packed', 'rate')}.\n"
-        f"- With simulated round trips of 0.5 ms and syncs of 2 ms, it serves {times('distant', PUTS_OF_64)} times as "
-        f"many small puts as etcd. etcd's median put takes {times('distant', PACED_PUT, 'etcd', OURS)} times as long "
-        f"at 2,000 puts a second, and {times('distant', LONE_PUT, 'etcd', OURS)} times as long for a single caller.\n"
-        f"- With 256 callers, it serves {times('small', PUTS_OF_256, under=DRAGONBOAT)} times as many small puts as a "
-        f"bare store on the Raft library dragonboat, which has no history and no watches.\n"
-        f"- {results.plan['agents']:,} simulated nodes complete their first round of the rendezvous in "
-        f"{seconds(OURS, 'rounds', 'first')}, and a restart in {seconds(OURS, 'rounds', 'restart')}.\n"
-        f"- Writes go on {seconds(OURS, 'SIGKILL')} after the leader is killed, and {seconds(OURS, 'SIGSTOP')} after it "
-        f"freezes. etcd takes {seconds('etcd', 'SIGKILL')} and {seconds('etcd', 'SIGSTOP')}.\n"
-    )
+    return {
+        "mix": f"Under a model of Kubernetes' load, with watches and compactions, Rallypoint takes "
+        f"{times('mix', 'writes/s')} times as many writes as {results.versions['etcd']}: "
+        f"{median(OURS, 'mix', 'writes/s')} a second with a p99 of {median(OURS, 'mix', 'p99, ms')} ms, "
+        f"against {median('etcd', 'mix', 'writes/s')} with {median('etcd', 'mix', 'p99, ms')} ms.",
+        "latency": f"As the offered load rises, its p99 {describe_fast_loads(results, OURS)}. "
+        f"etcd's {describe_fast_loads(results, 'etcd')}.",
+        "calls": f"It serves {times('put-64', 'rate')} times as many small puts as etcd, and {times('get-64', 'rate')} "
+        f"times as many gets. When the client batches them, the ratios are {times('put-packed', 'rate')} "
+        f"and {times('get-packed', 'rate')}.",
+        "distant": f"With simulated round trips of 0.5 ms and syncs of 2 ms, it serves {times('distant', PUTS_OF_64)} "
+        f"times as many small puts as etcd. etcd's median put takes {times('distant', PACED_PUT, 'etcd', OURS)} times "
+        f"as long at 2,000 puts a second, and {times('distant', LONE_PUT, 'etcd', OURS)} times as long for a single "
+        "caller.",
+        "small": f"With 256 callers, it serves {times('small', PUTS_OF_256, under=DRAGONBOAT)} times as many small puts "
+        "as a bare store on the Raft library dragonboat, which has no history and no watches.",
+        "rendezvous": f"{results.plan['agents']:,} simulated nodes complete their first round of the rendezvous in "
+        f"{seconds(OURS, 'rounds', 'first')}, and a restart in {seconds(OURS, 'rounds', 'restart')}.",
+        "failover": f"Writes go on {seconds(OURS, 'SIGKILL')} after the leader is killed, and "
+        f"{seconds(OURS, 'SIGSTOP')} after it freezes. etcd takes {seconds('etcd', 'SIGKILL')} and "
+        f"{seconds('etcd', 'SIGSTOP')}.",
+    }
+
+
+def format_summary(results: Results) -> str:
+    return "".join(f"- {text}\n" for text in describe_results(results).values())
+
+
+def format_short_summary(results: Results) -> str:
+    texts = describe_results(results)
+    return "".join(f"- {texts[part]}\n" for part in ("mix", "failover", "rendezvous"))
 
 
 def format_setup(results: Results) -> str:
@@ -137,7 +150,7 @@ def plot_calls(results: Results) -> str:
 
 
 PAGES = {
-    "README.md": {"figures": format_summary},
+    "README.md": {"figures": format_short_summary},
     "tests/bench/README.md": {
         "figures": format_summary,
         "setup": format_setup,

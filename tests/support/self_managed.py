@@ -22,7 +22,7 @@ def join_option(*nodes: Node) -> str:
 def names_at(node: Node) -> set[str]:
     """The members that this one lists. Empty if it does not answer."""
     try:
-        return {member["name"] for member in node.get("/v2/members").json["members"]}
+        return {member["name"] for member in node.get("/v2/members").json.get("members", [])}
     except UNKNOWN_OUTCOME:
         return set()
 

@@ -20,7 +20,7 @@ def options_for_scripts() -> set[str]:
     found = set()
     for script in (TRAIN, *(PACKAGE / "examples").glob("*.py")):
         found.update(re.findall(r'add_argument\(\s*"(--[\w-]+)"', script.read_text()))
-    manuals = [path for folder in ("client", "deploy") for path in (REPOSITORY / folder).rglob("*.md")]
+    manuals = (REPOSITORY / "docs").rglob("*.md")
     for path in (REPOSITORY / "README.md", REPOSITORY / "deploy" / "quickstart", *manuals):
         text = path.read_text().replace("\\\n", " ")
         for arguments in re.findall(r"(?:torchrun|torch\.distributed\.run) [^`\n]*?\.py\b([^`\n]*)", text):

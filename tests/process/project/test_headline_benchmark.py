@@ -76,6 +76,7 @@ def root(tmp_path: Path) -> Path:
 def test_only_the_text_between_the_markers_changes(root: Path) -> None:
     page = (root / "README.md").read_text()
     assert page.startswith("Before\n") and page.endswith("\nAfter\n") and "Stale" not in page
+    assert "3.2 times as many writes as etcd 2" in page
     write_pages(SAVED, root)
     assert (root / "README.md").read_text() == page
 
@@ -108,7 +109,7 @@ def test_a_goal_is_judged_in_its_direction(root: Path) -> None:
     assert "longest wait of a put, ms | 60 | (no result) | at most 100 | met |" in page
     assert "2,000 puts/s, over ours | 2 | 1.6 | at least 1.6 | met |" in page
     assert "64 callers, over etcd's | 2 | 1.8 | at least 2.5 | missed |" in page
-    assert "syncs of 2 ms, it serves 2.0 times as many small puts" in (root / "README.md").read_text()
+    assert "syncs of 2 ms, it serves 2.0 times as many small puts" in page
 
 
 def test_no_median_hides_an_election_or_a_failed_run(root: Path) -> None:

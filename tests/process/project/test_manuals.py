@@ -1,4 +1,4 @@
-"""The manuals stay true: their links lead somewhere, and the product has the messages that TROUBLESHOOTING.md quotes."""
+"""The manuals stay true: links lead somewhere, also those that programs print, and quoted messages exist."""
 
 import ast
 import collections
@@ -17,6 +17,21 @@ CPP_STRING = r'"(?:\\.|[^"\\\n])*"'
 CPP_TOKEN = re.compile(rf"//[^\n]*|'(?:\\.|[^'\\\n])'|((?:{CPP_STRING}\s*)+)")
 FENCED_CODE = re.compile(r"^ *```.*?^ *```", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r'\]\(([^)\s]+)\)|\b(?:src|srcset|href)="([^"]+)"')
+# A path from the top folder, or from the packages' copy of docs/. It is not part of a longer path.
+NAMED_PAGE = re.compile(
+    r"(?:(?<![\w./-])(?=(?:client|deploy|docs|raft|rendezvous|server|storage|tests)/)|(?=manual/))([\w./-]+\.md)(?:#([\w-]+))?"
+)
+# The first names pages of other projects, and the second has examples of wrong names.
+FILES_WITH_OTHER_PAGES = ("tests/beside_c10d/public_table.py", "tests/process/project/test_manuals.py")
+# Programs and alerts of earlier releases name these.
+FORWARDING_PAGES = (
+    "client/python/INSTALL.md",
+    "deploy/DISASTERS.md",
+    "deploy/QUOTAS.md",
+    "deploy/TLS.md",
+    "deploy/UPGRADES.md",
+    "deploy/reference/CHECKS.md",
+)
 
 
 def find_files(root: pathlib.Path, *suffixes: str) -> Iterator[pathlib.Path]:
@@ -63,9 +78,24 @@ def find_broken_links(root: pathlib.Path) -> list[str]:
     return broken
 
 
-def test_the_product_has_each_message_that_troubleshooting_quotes() -> None:
+def find_wrong_names(root: pathlib.Path) -> list[str]:
+    """Returns the pages that messages, alerts, scripts and comments name, if they are missing or only forward."""
+    wrong = []
+    for source in sorted(find_files(root, "")):
+        name = str(source.relative_to(root))
+        if source.suffix == ".md" or name in FILES_WITH_OTHER_PAGES or not source.is_file():
+            continue
+        content = source.read_bytes()
+        for path, anchor in NAMED_PAGE.findall(content.decode(errors="replace") if b".md" in content else ""):
+            page = root / re.sub("^manual/", "docs/", path)
+            if path in FORWARDING_PAGES or not page.is_file() or (anchor and anchor not in read_anchors(page)):
+                wrong.append(f"{name}: {path}#{anchor}".removesuffix("#"))
+    return wrong
+
+
+def test_the_product_has_each_message_that_the_manual_quotes() -> None:
     """A message is code in the first column of a table of messages. `…` separates the parts around a value."""
-    page = (REPOSITORY / "deploy/TROUBLESHOOTING.md").read_text()
+    page = (REPOSITORY / "docs/reference/messages.md").read_text()
     tables = re.findall(r"^\| message \|.*\n\|[-|]+\n((?:\|.*\n)+)", page, re.MULTILINE)
     cells = [re.findall(r"`([^`]+)`", row.split("|")[1]) for table in tables for row in table.splitlines()]
     assert cells and all(cells)
@@ -82,6 +112,30 @@ def test_the_product_has_each_message_that_troubleshooting_quotes() -> None:
 def test_all_relative_links_of_the_manuals_resolve() -> None:
     broken = find_broken_links(REPOSITORY)
     assert not broken, "\n".join(broken)
+
+
+def test_each_page_that_a_program_names_exists() -> None:
+    wrong = find_wrong_names(REPOSITORY)
+    assert not wrong, "\n".join(wrong)
+
+
+def test_a_missing_or_forwarding_page_is_a_wrong_name(tmp_path: pathlib.Path) -> None:
+    for page in ("docs/a.md", "deploy/TLS.md"):
+        (tmp_path / page).parent.mkdir()
+        (tmp_path / page).write_text("# Top\n")
+    (tmp_path / "script").write_text("See docs/a.md#top, docs/a.md#end, /usr/manual/a.md, manual/b.md, deploy/TLS.md.")
+    assert find_wrong_names(tmp_path) == ["script: docs/a.md#end", "script: manual/b.md", "script: deploy/TLS.md"]
+
+
+def test_the_pages_that_earlier_releases_name_forward_to_the_manual() -> None:
+    for page in FORWARDING_PAGES:
+        assert re.search(r"\]\((\.\./)+docs/", (REPOSITORY / page).read_text()), page
+
+
+def test_the_index_links_to_each_page() -> None:
+    docs = REPOSITORY / "docs"
+    linked = {docs / link for link, _ in LINK.findall((docs / "README.md").read_text())}
+    assert set(find_files(docs, ".md")) - linked == {docs / "README.md"}
 
 
 def test_a_missing_file_or_heading_is_a_broken_link(tmp_path: pathlib.Path) -> None:
