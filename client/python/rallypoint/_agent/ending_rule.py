@@ -4,6 +4,11 @@
 
 The workers of a node get their signal together, because the end of one can make another's save fail.
 docs/reference/save-rules.md and docs/reference/workers.md have the rule for users.
+
+Python runs no signal handler while it waits in a collective. So before a restart after a failed worker, a hang or a
+lost node, a worker that stands still in one is killed within 3 s of its signal. That does not apply to one that saves,
+whose handler runs or has run, or that has been in a `finally` block for less than 10 s. No worker is killed early if
+the job has failed, if the user has chosen a shutdown timeout, or after a signal to an agent, a resize or a drain.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 Scripts write tcp://$MASTER_ADDR:$MASTER_PORT, which is no URL with an IPv6 address. So rank 0 offers aliases for such
 an address. Only each node can tell whether an alias works there, and it keeps the address if none does.
+
+A node takes rank 0's IPv4 address if it can connect to that, or else a name that resolves to the address.
 """
 
 from __future__ import annotations

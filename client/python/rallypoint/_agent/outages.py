@@ -1,6 +1,18 @@
 """The waits of an agent that may go on without the cluster. core/outage.py notices the outage.
 
 docs/reference/workers.md has the rules for users.
+
+Agents whose workers have finished exit only when the outage is 15 s old, so that the cluster records the success after
+a shorter one.
+
+With peers, an agent whose workers finish early stays until all nodes have finished, because the others need it for
+their roll calls. One that got a signal stays for up to --shutdown-timeout while other nodes have workers. If these exit
+with 0, they do not count as finished. An agent that is killed and started again is a new one, even under the same name.
+
+With continue, an agent cannot know whether other nodes still run. If it exited without telling the cluster, it would
+count as lost, and those nodes would restart when the cluster returns. So it tries to reach the cluster for
+join_timeout, but for at least 15 s and at most 300 s. A node that had finished before the outage exits after 15 s of
+it. If it has rank 0, it keeps MASTER_PORT open, and waits for the cluster as by default.
 """
 
 from __future__ import annotations

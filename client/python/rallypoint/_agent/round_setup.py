@@ -8,6 +8,8 @@ MASTER_PORT itself, so the agent only chooses that port.
 
 If all agents have on_lost=peers, rank 0 replaces its second port with PyTorch's own TCPStore, which needs no cluster.
 That is decided after they have met, so any other round works as if none had the option.
+
+If PyTorch lacks libuv too, a worker serves MASTER_PORT, and that TCPStore takes another free port.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Executes the workers' part of planned saves (core/save.py), and announces this agent's signal to the cluster."""
+"""Executes the workers' part of planned saves (core/save.py), and announces this agent's signal to the cluster.
+
+After a signal, the agent tries to reach the cluster for up to 10 s. It also announces the signal if the script handles
+SIGTERM itself, so that the workers' exit does not finish the job.
+"""
 
 from __future__ import annotations
 

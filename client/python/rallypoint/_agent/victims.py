@@ -2,6 +2,8 @@
 
 A worker that fails while it waits for other ranks is a victim, whatever its error says, unless that names a fault of
 its own. The texts of known consequences cover the workers that fail before their agent has seen them wait.
+
+Errors of CUDA, of memory and of a DataLoader's process are such faults.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Each file that is open for writing is a log, a checkpoint, or of an unknown kind. One of an unknown kind counts only
 while it grows faster than metrics do. docs/reference/save-rules.md has the rules for users.
+
+A file of an unknown kind must grow by 4 KiB in the first second, and by as much every 5 s afterwards. A file on a FUSE
+file system is never opened, because that could publish half of it. One of 1 MiB or more may pause there for 30 s.
 """
 
 from __future__ import annotations

@@ -9,6 +9,15 @@ option -W loads _warm_variables.py.
 If the start-up code or the early imports could give the script another result than a cold start, this process replaces
 itself with a cold worker. It keeps its id, so the agent need not know. This file does not import the package, which the
 script may lack.
+
+A worker starts cold in these cases:
+
+- The file of an imported module has changed.
+- A module of warm_imports cannot be imported, or reads a variable of the round. LOCAL_RANK is known early, and
+  Lightning gets its rank when the round begins.
+- The start-up code reads a variable of the round, or iterates over the environment.
+- The script sets a variable before an import that reads or changes it. os.environ.setdefault() counts too.
+- The script reads a variable before an import that changes it.
 """
 
 from __future__ import annotations

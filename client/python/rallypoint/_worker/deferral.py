@@ -11,6 +11,10 @@ The effect is the end of the process, or what the script's handler raises. That 
 
 Each process has a socket to its parent, which for a worker is the agent. The parent sends each mode as one byte. The
 child sends one byte when it begins to catch a fatal signal, and shuts its direction down when it stops that.
+
+A signal from the agent takes effect at once, and so does one that a worker sends to itself or its child with
+Process.terminate(), os.kill() or psutil. A process that has no handler and holds the GIL is then killed after 1 s. A
+signal to a grandchild, or from the program kill, is deferred like the scheduler's.
 """
 
 from __future__ import annotations

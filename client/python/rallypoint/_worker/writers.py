@@ -1,6 +1,15 @@
 """The threads and child processes that a worker has started during a save. They may be writing it.
 
 The agent sees open files. But a writer may not have opened its file yet, or may send the checkpoint over the network.
+
+A save is assumed to be complete when the threads that have become busy have ended, or wait for work in a pool or at a
+queue, and when the new children have ended. Those of a DataLoader do not count. The agent must also have seen no file
+being written for 0.5 s.
+
+Some threads and children never end, so they also count as done when they are quiet. They are quiet if, for 10 s, they
+and all their descendants have together read and written less than 1 MiB, and have used less than 10 ms of CPU time.
+Before a move, a thread that is not a daemon must end. If the workers go on, it may be quiet, and is awaited again in
+later saves.
 """
 
 from __future__ import annotations

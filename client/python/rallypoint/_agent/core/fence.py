@@ -3,6 +3,11 @@
 seated --"suspended"--> suspended --"broken", "closed" or "lost"--> frozen until a hold lets them save (hold.py)
    ^                        |
    +-------"resumed"--------+       While the agent is suspended, its workers run only with a lease.
+
+If something else continues frozen workers, as Slurm does when it resumes a job, they are stopped again within 0.3 s.
+
+An agent that is told to stop kills its frozen workers. It first waits 3 s if the freeze began less than 5 s ago. It
+also waits for a planned save, and with on_lost=peers for a lease.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""How long an agent keeps its member after its own part of the job has ended."""
+"""How long an agent keeps its member after its own part of the job has ended.
+
+An agent that has finished keeps it until the job has ended, or has too few nodes to go on. One that got a signal keeps
+it until the workers of the other nodes have saved and ended. After the job's end, it stays until all agents know that,
+for up to a minute.
+"""
 
 from __future__ import annotations
 

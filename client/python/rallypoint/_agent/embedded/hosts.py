@@ -1,4 +1,7 @@
-"""The hosts of --rdzv_endpoint."""
+"""The hosts of --rdzv_endpoint.
+
+An agent repeats the lookup of the hosts' names while it waits, because DNS may be late.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,14 @@
 
 Arguments may differ within one job, so another command alone proves nothing. Two launches show on a host where both
 have a living agent. An agent that arrives on another host cannot see that, so it waits a little for such news.
+
+That wait is 10 s, and there is none in the first 10 s of a job that has had no round. The new launch fails if the
+earlier one runs, has enough nodes for a round, still saves, or has members that another job uses. An earlier launch
+that only waits for nodes gives way, and so does an agent that has lost its members and joins those of the new launch.
+
+Agents on one host may have different arguments if all of them join before one takes part in a round. They can later be
+restarted with the same arguments. But the later command counts as a separate launch if its agents alone reach the
+maximum of --nnodes, or after 10 s the minimum.
 """
 
 from __future__ import annotations

@@ -11,6 +11,9 @@ so it waits for that end. Only an agent that is told to stop passes its rank on.
     owners/RANK      in a job without restarts, the id of the agent that has had a seat and has not passed its rank on
     answers/ID       the description of the agent that has answered it
     names/NAME       the rank of the node with this name, because the cluster keeps a node's rank by its name
+
+A node is named after its host. If another rank has had that name, the rank is appended, as in node2_3. Of two agents
+with one rank, the earlier one fails too, unless it already takes part in a round.
 """
 
 from __future__ import annotations

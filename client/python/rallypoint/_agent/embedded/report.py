@@ -2,6 +2,9 @@
 
 `rallypoint job report` words it and writes its files (client/cli/job_report.h). That is another process, so a folder
 that stalls can hold up no thread of the agent.
+
+That process tries for a minute, but an agent that exits waits at most 1.3 s for it. If hanging workers ignore their
+signal, the report is printed after 10 s, so that it comes before a scheduler's SIGKILL.
 """
 
 from __future__ import annotations
