@@ -57,7 +57,7 @@ class ResourceExhausted(RallypointError):
 
 
 class FailedPrecondition(RallypointError):
-    """Also: the attempt or the round that was named is over (the fence)."""
+    """The state does not allow the call. For example, the attempt, the round or the leadership is over."""
     code = 9
 
 
@@ -71,12 +71,12 @@ class Aborted(RallypointError):
 
 
 class OutOfRange(RallypointError):
-    """Also: the revision has been compacted."""
+    """The revision was compacted, or lies in the future."""
     code = 11
 
 
 class Unavailable(RallypointError, ConnectionError):
-    """No member answered, or none could. Whether a write was executed is not known, unless it carried an idempotency key."""
+    """No member answered in time. A write may have been executed; repeating it with the same idempotency key is safe."""
     code = 14
 
 

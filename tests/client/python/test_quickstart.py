@@ -5,12 +5,14 @@ import pathlib
 import re
 import shutil
 import subprocess
+from collections.abc import Iterator
 
 import pytest
 from cluster import REPOSITORY, find_binary, find_c_library, free_ports
 from training import PYTHON
 
 PORT_SPAN = 22  # The members take P, P+10 and P+20, and the ports above these.
+STOP_SCRIPT = "rallypoint-quickstart.*/stop"
 
 
 def find_first_port() -> int:
@@ -29,20 +31,24 @@ def run_quickstart(folder: pathlib.Path, *arguments: str, **variables: str) -> s
     return done.stdout
 
 
-def test_the_plug_in_leads_and_the_stop_script_ends_the_kept_cluster(tmp_path: pathlib.Path) -> None:
-    binary = str(find_binary())
-    other_cluster = {"ETCDCTL_CACERT": str(tmp_path / "missing.crt")}
-    printed = run_quickstart(
-        tmp_path, "--keep", RALLYPOINT_BINARY=binary, RALLYPOINT_C_LIBRARY=find_c_library(), **other_cluster
-    )
-    (stop,) = tmp_path.glob("rallypoint-quickstart.*/stop")
-    put = re.findall(r"(?m)^ +(.* put greeting hello)$", printed)[0]
-    try:
-        assert "--rdzv_backend=rallypoint " in printed and "etcd-v2" not in printed
-        assert re.search(r"verdict .*: rank 1 .* in load_batch", printed)
-        assert subprocess.check_output(put, shell=True, text=True) == "OK\n"
-    finally:
+@pytest.fixture
+def folder(tmp_path: pathlib.Path) -> Iterator[pathlib.Path]:
+    yield tmp_path
+    for stop in tmp_path.glob(STOP_SCRIPT):
         subprocess.run([stop], check=True)
+
+
+def test_the_plug_in_leads_and_the_stop_script_ends_the_kept_cluster(folder: pathlib.Path) -> None:
+    binary = shutil.copy(find_binary(), folder / "my rallypoint")
+    variables = {"RALLYPOINT_BINARY": str(binary), "RALLYPOINT_C_LIBRARY": find_c_library()}
+    other_cluster = dict.fromkeys(("ETCDCTL_CACERT", "RALLYPOINT_CACERT"), "missing.crt")
+    printed = run_quickstart(folder, "--keep", **variables, **other_cluster)
+    assert "--rdzv_backend=rallypoint " in printed and "etcd-v2" not in printed
+    assert re.search(r"verdict .*: rank 1 .* in load_batch", printed)
+    put = re.findall(r"(?m)^ +(.* put greeting hello)$", printed)[0]
+    assert subprocess.check_output(put, shell=True, text=True) == "OK\n"
+    (stop,) = folder.glob(STOP_SCRIPT)
+    subprocess.run([stop], check=True)
     assert not stop.parent.exists()
     assert subprocess.run(f"{put} --dial-timeout=1s", shell=True, capture_output=True, check=False).returncode != 0
 
