@@ -1,4 +1,7 @@
-"""Compiles the static server, from libraries that have no pending update."""
+"""Compiles the static server, from libraries that have no pending update.
+
+It omits profile-guided and link-time optimization, which would need two builds for a small gain.
+"""
 
 from __future__ import annotations
 

@@ -16,6 +16,7 @@ from .errors import InvalidArgument
 BACKEND = "rallypoint"
 EMBEDDED_BACKEND = "rallypoint-embedded"
 
+# Without these switches, the exchange of gloo's addresses takes many times as long in a large group.
 # Switch -> the world size from which it is set. Small groups gain nothing and keep PyTorch's defaults.
 # Versions of PyTorch that lack a switch ignore its variable.
 GLOO_SWITCHES = {

@@ -1,5 +1,5 @@
 // A cluster grows a year old under a steady load. Its memory, its rows, its log and the work of a leader
-// change must level off. tests/bench/README.md has a result.
+// change must level off.
 #include <array>
 #include <cstdio>
 #include <cstdlib>

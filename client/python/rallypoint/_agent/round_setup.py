@@ -1,7 +1,8 @@
 """What the agents of a round agree on before they start workers: MASTER_ADDR, MASTER_PORT and gloo's switches.
 
 Every agent has a TCPStore port on loopback. The agent of rank 0 opens a second port for all nodes. All these ports
-lead to the same keys, which are in the cluster.
+lead to the same keys, which are in the cluster. The workers use that second port by default (store=shared),
+because large groups start faster with it than with store=local; tests/bench/groups_table.py measures both.
 
 A PyTorch without libuv can't connect to an agent's store in init_process_group(). Its worker of rank 0 serves
 MASTER_PORT itself, so the agent only chooses that port.

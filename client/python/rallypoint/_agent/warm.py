@@ -1,5 +1,7 @@
 """Warm restarts: interpreters that have imported torch wait for the next round, one for each local rank.
 
+That import takes most of the time of a restart; tests/bench/restarts.py measures both ways.
+
 They are children of the agent and no forks, so CUDA, OpenMP, random seeds and torch's supervision work as with cold
 workers. _warm_worker.py is their program. Where torch would start a process, it gets the waiting one instead.
 

@@ -1,5 +1,7 @@
 """The backend rallypoint-embedded: the agents on the listed hosts run the members (docs/training/embedded.md).
 
+A member needs little memory and CPU time, so it can run beside the workers; tests/bench/embedded.py measures that.
+
 cluster    is all that the handler sees: the start before the first join, and the end after the agent has left
 settings   reads the options of a command that was written for c10d, and refuses those that cannot be honoured
 static     reads those of a command that has --master_addr and --node_rank; rank_claim gives each rank to one agent
