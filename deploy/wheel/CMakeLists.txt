@@ -10,6 +10,7 @@ string(REGEX MATCH "x86_64|aarch64" architecture "${CMAKE_C_COMPILER_ARG1}")
 get_filename_component(repository ../.. ABSOLUTE)
 set(generated ${CMAKE_BINARY_DIR}/generated)
 set(CMAKE_CXX_STANDARD 20)
+set(CMAKE_CXX_SCAN_FOR_MODULES OFF)  # Zig has no scanner, and the sources have no modules.
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
 add_compile_options(-O2 -g0 -fsigned-char -ffunction-sections -fdata-sections)
 
