@@ -110,8 +110,9 @@ add_custom_target(product)
 add_custom_target(simulation COMMAND test ! -e ../../broken)
 add_subdirectory(tests)
 """
-TABLE = """
-include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
+# The system's own Python may be too old for the runner.
+TABLE_HEAD = f'include(${{CMAKE_CURRENT_LIST_DIR}}/runner/table.cmake)\nset(python "{sys.executable}")'
+TABLE = f"""{TABLE_HEAD}
 rally_part(first "" TARGETS product)
 rally_check(first default 1 COMMAND true)
 rally_part(second "" TARGETS simulation BACKGROUND)
@@ -163,8 +164,7 @@ def test_a_check_in_the_background_counts_and_runs_again_only_without_a_result(
     assert (tmp_path / "runs").read_text().split() == ["SCHED_IDLE", "SCHED_OTHER"][:runs]
 
 
-FLAKY_TABLE = """
-include(${CMAKE_CURRENT_LIST_DIR}/runner/table.cmake)
+FLAKY_TABLE = f"""{TABLE_HEAD}
 rally_part(example "" TARGETS simulation)
 rally_check(first default 1 COMMAND cat first.txt)
 rally_check(second ci 1 COMMAND cat second.txt)
