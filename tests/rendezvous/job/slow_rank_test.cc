@@ -36,8 +36,12 @@ TEST_F(SlowRankRule, ALeadOfFivePercentNamesTheRank) {
   add(749, 990, 70);
   EXPECT_FALSE(found());
   times[2].mutable_ranks(0)->set_own_low_us(750);
-  EXPECT_EQ(found().value_or(v1::SlowRank()).ShortDebugString(),
-            "rank: 2 node: \"n2\" lead_percent: 5 least_cost_percent: 23 slows_job: true");
+  const v1::SlowRank slow = found().value_or(v1::SlowRank());
+  EXPECT_EQ(slow.rank(), 2U);
+  EXPECT_EQ(slow.node(), "n2");
+  EXPECT_EQ(slow.lead_percent(), 5U);
+  EXPECT_EQ(slow.least_cost_percent(), 23U);
+  EXPECT_TRUE(slow.slows_job());
 }
 
 TEST_F(SlowRankRule, OnlyRanksOfOneRoleAreCompared) {
