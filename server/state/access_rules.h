@@ -1,4 +1,4 @@
-// AccessRules: which rights each request needs. docs/reference/permissions.md states the same rules for users.
+// AccessRules: which rights each request needs. docs/reference/permissions.md has the same rules for users.
 //
 // It is a short-lived view of the state for one caller. The state machine asks it before it applies a
 // command, so the rules for writes are replicated: a change needs a new cluster version. The node loop asks
