@@ -23,11 +23,13 @@ def find_first_port() -> int:
 
 
 def run_quickstart(folder: pathlib.Path, *arguments: str, **variables: str) -> str:
-    environment = {**os.environ, "TMPDIR": str(folder), "RALLYPOINT_TORCH_PYTHON": PYTHON, **variables}
+    relative = os.path.relpath(folder, REPOSITORY)  # The agents run in another folder, so it must be resolved first.
+    environment = {**os.environ, "TMPDIR": relative, "RALLYPOINT_TORCH_PYTHON": PYTHON, **variables}
     command = [str(REPOSITORY / "deploy" / "quickstart"), "--port", str(find_first_port()), *arguments]
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=REPOSITORY, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert re.findall(r"the watch prints: (.*)", done.stdout) == ["PUT demo/alive", "PUT demo/after", "DELETE demo/alive"]
+    events = re.findall(r"the watch prints: (.*)", done.stdout)
+    assert events == ["PUT demo/alive", "PUT demo/after", "DELETE demo/alive"]
     return done.stdout
 
 
@@ -42,12 +44,13 @@ def test_the_plug_in_leads_and_the_stop_script_ends_the_kept_cluster(folder: pat
     binary = shutil.copy(find_binary(), folder / "my rallypoint")
     variables = {"RALLYPOINT_BINARY": str(binary), "RALLYPOINT_C_LIBRARY": find_c_library()}
     other_cluster = dict.fromkeys(("ETCDCTL_CACERT", "RALLYPOINT_CACERT"), "missing.crt")
-    printed = run_quickstart(folder, "--keep", **variables, **other_cluster)
+    printed = run_quickstart(folder, "--keep", RALLYPOINT_LOG_FORMAT="json", **variables, **other_cluster)
     assert "--rdzv_backend=rallypoint " in printed and "etcd-v2" not in printed
     assert re.search(r"verdict .*: rank 1 .* in load_batch", printed)
     put = re.findall(r"(?m)^ +(.* put greeting hello)$", printed)[0]
     assert subprocess.check_output(put, shell=True, text=True) == "OK\n"
     (stop,) = folder.glob(STOP_SCRIPT)
+    assert '"level":"info"' in (stop.parent / "a.log").read_text(), "the members did not get the user's variable"
     subprocess.run([stop], check=True)
     assert not stop.parent.exists()
     assert subprocess.run(f"{put} --dial-timeout=1s", shell=True, capture_output=True, check=False).returncode != 0
