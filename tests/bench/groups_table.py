@@ -18,6 +18,7 @@ file descriptors, so such a cell stays empty if 'ulimit -Hn' is too low.
 equal switches. From 1,024 ranks on the plug-in also sets TORCH_GLOO_LAZY_INIT, with which a rank reads only the
 addresses that it uses. The table measures the harder case, in which every rank reads all.
 """
+
 import argparse
 import os
 import pathlib
@@ -75,8 +76,8 @@ while data := (source := select.select([near, far], [], [])[0][0]).recv(65536):
 def split_at_value(requests: bytes) -> tuple[bytes, int, bytes]:
     """Returns what comes before the rank's address, the size of the address, and what comes after it."""
     start = requests.index(b"//0/1") + 5
-    size, = struct.unpack_from("<Q", requests, start)
-    return requests[:start], size, requests[start + 8 + size:]
+    (size,) = struct.unpack_from("<Q", requests, start)
+    return requests[:start], size, requests[start + 8 + size :]
 
 
 def compare_with_torch(options: argparse.Namespace) -> None:
@@ -97,8 +98,9 @@ def cpu_seconds(pid: int) -> float:
 
 
 def store_calls(cluster: Cluster) -> int:
-    pages = [urllib.request.urlopen(f"http://127.0.0.1:{node.client_port}/metrics").read().decode()
-             for node in cluster.nodes]
+    pages = [
+        urllib.request.urlopen(f"http://127.0.0.1:{node.client_port}/metrics").read().decode() for node in cluster.nodes
+    ]
     counts = re.findall(r'^grpc_server_started_total{.*"Call".*} (\S+)$', "\n".join(pages), re.MULTILINE)
     return round(sum(map(float, counts)))
 
@@ -122,8 +124,10 @@ def measure(options: argparse.Namespace, work: str, ranks: int, mode: str) -> st
 
     if mode != "server":
         with Cluster(3, binary=options.binary) as cluster:
-            return run([node.client_port for node in cluster.nodes],
-                       lambda: (sum(node.cpu_seconds() for node in cluster.nodes), store_calls(cluster)))
+            return run(
+                [node.client_port for node in cluster.nodes],
+                lambda: (sum(node.cpu_seconds() for node in cluster.nodes), store_calls(cluster)),
+            )
     command = [options.python, "-c", TORCH_SERVER]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
         try:

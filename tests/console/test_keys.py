@@ -126,7 +126,9 @@ def save(browser: Browser, button: str = "Save") -> None:
 
 
 @pytest.mark.parametrize(("api", "names"), [("v3", list(TEXTS)), ("v2", ["windows", "joiners"])])
-def test_an_edit_changes_no_other_byte(browser: Browser, member: Node, address: str, api: str, names: list[str]) -> None:
+def test_an_edit_changes_no_other_byte(
+    browser: Browser, member: Node, address: str, api: str, names: list[str]
+) -> None:
     line_ends = {"windows": "\r\n", "crlf-with-a-lone-cr": "\r\n", "old-mac": "\r"}
     for name in names:
         key, text = f"/{name}", TEXTS[name]

@@ -28,7 +28,11 @@ def test_the_overview_puts_trouble_first_and_says_why(overview: Browser) -> None
     overview.wait_row("Jobs", Job="vit", State="succeeded")
     overview.wait_row("Jobs", Job="diffusion", State="failed", Why="gpu-89")
     names = [row["Job"] for row in overview.rows("Jobs")]
-    assert max(map(names.index, ["whisper", "llama", "resnet", "diffusion"])) < names.index("tokenizer") < names.index("vit")
+    assert (
+        max(map(names.index, ["whisper", "llama", "resnet", "diffusion"]))
+        < names.index("tokenizer")
+        < names.index("vit")
+    )
     overview.find("link", "All 8")  # The job that has just failed is in two groups.
     overview.wait_row("Runs of unmodified torchrun", Run="stock-run", Backend="etcd-v2")
 

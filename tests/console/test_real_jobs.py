@@ -29,7 +29,10 @@ class OnCall:
         return next((line.split() for line in self.cli("job", "list")[1].splitlines() if line.startswith(job)), [])
 
     def has_metric(self, job: str, status: str) -> bool:
-        return f'rallypoint_job_needs_attention{{run="{job}",status="{status}"}} 1' in self.member.get("/metrics").body.decode()
+        return (
+            f'rallypoint_job_needs_attention{{run="{job}",status="{status}"}} 1'
+            in self.member.get("/metrics").body.decode()
+        )
 
     def look(self, name: str, page: str = "", **parameters: str) -> None:
         self.browser.open(self.address, page, **parameters)

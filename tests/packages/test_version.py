@@ -48,7 +48,13 @@ def test_source_of_the_commit_changes_only_with_the_commit(tmp_path: Path) -> No
         return output("git", "-c", "user.name=Test", "-c", "user.email=test@localhost", *arguments, cwd=tree).strip()
 
     def commit_of(folder: Path) -> str:
-        output("cmake", f"-DSOURCE={folder}", f"-DOUTPUT={source}", "-P", REPOSITORY / "server/common/system/build_info.cmake")
+        output(
+            "cmake",
+            f"-DSOURCE={folder}",
+            f"-DOUTPUT={source}",
+            "-P",
+            REPOSITORY / "server/common/system/build_info.cmake",
+        )
         return re.findall(r'build_commit\(\) \{ return "(.*)"', source.read_text())[0]
 
     assert commit_of(tree) == "unknown"

@@ -57,7 +57,9 @@ class Link:
             return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, link.name)])
 
         start, end = (datetime.datetime.now(datetime.UTC) + datetime.timedelta(days) for days in self.days)
-        builder = x509.CertificateBuilder(name_of(issuer), name_of(self), self.key.public_key(), self.serial, start, end)
+        builder = x509.CertificateBuilder(
+            name_of(issuer), name_of(self), self.key.public_key(), self.serial, start, end
+        )
         builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(self.key.public_key()), False)
         key_id = x509.SubjectKeyIdentifier.from_public_key(issuer.key.public_key()).digest
         ids = {
@@ -82,7 +84,9 @@ class Plan:
 
     def __init__(self, name: str, intermediates: int = 0) -> None:
         self.leaf = Link(f"leaf {name}", {"hosts": (x509.SubjectAlternativeName(HOSTS), False)})
-        self.leaf.set("purposes", x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]))
+        self.leaf.set(
+            "purposes", x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+        )
         self.root = authority(f"root {name}")
         self.links = [self.root, *(authority(f"middle {i} {name}") for i in range(intermediates)), self.leaf]
         self.issuer = self.links[-2]
@@ -142,7 +146,9 @@ def has_long_exponent(plan: Plan) -> None:
     e = 2**127 - 1  # It is a prime, so it has an inverse.
     d = pow(e, -1, (key.p - 1) * (key.q - 1))
     public = rsa.RSAPublicNumbers(e, key.p * key.q)
-    plan.issuer.key = rsa.RSAPrivateNumbers(key.p, key.q, d, d % (key.p - 1), d % (key.q - 1), key.iqmp, public).private_key()
+    plan.issuer.key = rsa.RSAPrivateNumbers(
+        key.p, key.q, d, d % (key.p - 1), d % (key.q - 1), key.iqmp, public
+    ).private_key()
 
 
 def set_purposes(link: Link, *purposes: x509.ObjectIdentifier) -> None:

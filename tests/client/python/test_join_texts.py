@@ -57,7 +57,9 @@ def test_an_agent_gives_the_console_of_a_member_that_answers_once(
 
 def test_a_job_that_lacks_nodes_says_how_many_it_needs(handler_of: HandlerOf, client: rallypoint.Client) -> None:
     handler = handler_of("a", 2, join_timeout="0.5")
-    text = 'node "a" of run "run" waited 0.5 s (join_timeout) and gave up: 1 node is ready, but the job needs at least 2'
+    text = (
+        'node "a" of run "run" waited 0.5 s (join_timeout) and gave up: 1 node is ready, but the job needs at least 2'
+    )
     try:
         raise joined(handler)[0]
     except RendezvousTimeoutError:

@@ -245,7 +245,7 @@ def test_a_repeating_timer_is_no_writer(worker: Worker) -> None:
     assert worker.has_saved()
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.parametrize(
     "options", ["'fork'", "'fork', 'file_system'", "'spawn', persistent_workers=True", "'forkserver'"]
 )

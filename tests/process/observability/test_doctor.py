@@ -58,7 +58,8 @@ def test_a_cluster_loses_one_member_and_then_its_quorum(make_cluster: MakeCluste
 
     killed.kill()
     code, out = wait_for_line(
-        client(killed, last), "(?s)^error members n3: it can't be reached, and has been down for .*^warning quorum 2 of 3"
+        client(killed, last),
+        "(?s)^error members n3: it can't be reached, and has been down for .*^warning quorum 2 of 3",
     )
     assert code == 8
     wait_for("one active peer", lambda: active_peers(last) == 1, 20)

@@ -28,7 +28,11 @@ def value_after_start(node: Node) -> str:
 def is_marked(directory: Path) -> bool:
     """Tests for the form of cluster version 8."""
     database = directory / "member/snap/db"
-    return database.is_file() and database.read_bytes().startswith(b"This file is not a backup.") and any(directory.glob("member/wal/*.wal"))
+    return (
+        database.is_file()
+        and database.read_bytes().startswith(b"This file is not a backup.")
+        and any(directory.glob("member/wal/*.wal"))
+    )
 
 
 def wait_until_marked(directory: Path) -> bool:
@@ -384,7 +388,9 @@ def crashes_of_start(node: Node) -> Iterator[None]:
         subprocess.run(["cp", "-a", "--sparse=always", original, node.data_dir], check=True)
         tracer = ["strace", "-Dqo/dev/null", "-etrace=/^rename", f"-einject=/^rename:signal=KILL:when={count}"]
         node.start([*tracer, *node.arguments()]).process.signals_sent.add(signal.SIGKILL)
-        wait_for("the crash or the start", lambda: not node.alive() or (is_marked(node.data_dir) and node.healthy()), 60)
+        wait_for(
+            "the crash or the start", lambda: not node.alive() or (is_marked(node.data_dir) and node.healthy()), 60
+        )
         if node.alive():
             assert count > 10
             return

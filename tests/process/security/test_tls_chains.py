@@ -105,7 +105,9 @@ def openssl_accepts(chain: pathlib.Path, purpose: str) -> bool:
 def test_each_oddity_is_accepted_and_each_fault_is_named(binary: str, tmp_path: pathlib.Path) -> None:
     good = [write_chain(tmp_path, name, [variant]) for name, variant in (ODDITIES | OPENSSL_ODDITIES).items()]
     # The oddity makes OpenSSL refuse the chain for a reason that is not the true one.
-    bad = {write_chain(tmp_path, name, [ODDITIES["wrong key id"], make], 1): why for name, (make, why) in REFUSED.items()}
+    bad = {
+        write_chain(tmp_path, name, [ODDITIES["wrong key id"], make], 1): why for name, (make, why) in REFUSED.items()
+    }
     with server_that_trusts(binary, binary, [*good, *bad], tmp_path / "server") as port:
         assert [chain.name for chain in good if not server_accepts(port, chain)] == []
         assert [chain.name for chain in bad if server_accepts(port, chain)] == []
@@ -113,7 +115,7 @@ def test_each_oddity_is_accepted_and_each_fault_is_named(binary: str, tmp_path: 
         wait_for("all refusals are logged", lambda: log.read_text().count("handshake failed") >= len(bad), 30)
     lines = [line for line in log.read_text().splitlines() if "handshake failed" in line]
     for chain, why in bad.items():
-        assert any(f" {chain.name}\\\"" in line and re.search(why, line) for line in lines), (chain.name, lines)
+        assert any(f' {chain.name}\\"' in line and re.search(why, line) for line in lines), (chain.name, lines)
         assert re.search(why, client_refusal(binary, chain) or "accepted"), chain.name
     assert [chain.name for chain in good if client_refusal(binary, chain) is not None] == []
     assert "not for 127.0.0.2" in str(client_refusal(binary, tmp_path / "renewed CA", "127.0.0.2"))

@@ -31,7 +31,9 @@ def is_served(link: socket.socket) -> bool:
 
 
 def certs(binary: str, directory: pathlib.Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([binary, "certs", *arguments, "--dir", directory], capture_output=True, text=True, check=False)
+    return subprocess.run(
+        [binary, "certs", *arguments, "--dir", directory], capture_output=True, text=True, check=False
+    )
 
 
 def serial_of(path: pathlib.Path) -> int:
@@ -137,7 +139,9 @@ def test_a_peer_port_that_admits_clients_gets_a_warning(
     binary: str, tmp_path: pathlib.Path, options: list[str], warning: str | None
 ) -> None:
     Certificates(binary, tmp_path / "other")
-    arguments = [word for word in Certificates(binary, tmp_path).member_arguments("default") if "allowed-cn" not in word]
+    arguments = [
+        word for word in Certificates(binary, tmp_path).member_arguments("default") if "allowed-cn" not in word
+    ]
     arguments += options[1:] if options else ["--peer-cert-allowed-cn=rallypoint-member"]
     arguments += ["--listen-client-urls=https://127.0.0.1:2379", "--listen-peer-urls=https://127.0.0.1:2380"]
     command = [binary, "--check-config", "--data-dir=data", *arguments]

@@ -39,7 +39,9 @@ def _settings_of(options: dict[str, Any]) -> _native.Message | None:
     name = str(options.get("lighthouse", "")).strip()
     for key in ("lighthouse", "lighthouse_min_replicas"):
         if key not in options or not name:
-            raise InvalidArgument(f"--rdzv_conf has {given[0]}, so it also needs a value for {key}: {_LIGHTHOUSE_KEYS[key]}")
+            raise InvalidArgument(
+                f"--rdzv_conf has {given[0]}, so it also needs a value for {key}: {_LIGHTHOUSE_KEYS[key]}"
+            )
     if "://" in name:
         raise InvalidArgument(f"--rdzv_conf: lighthouse={name} is a URL; give a name, such as that of the whole job")
     replicas = _number(options, "lighthouse_min_replicas", 1, _REPLICAS_MAX)
