@@ -54,6 +54,11 @@ class Disks:
         disk = os.statvfs(self.path(node))
         return disk.f_bavail * disk.f_frsize
 
+    def capacity_bytes(self, node: Node) -> int:
+        """What fill() has left to the member: the free space and all its own files, including the spare file."""
+        disk = os.statvfs(self.path(node))
+        return disk.f_blocks * disk.f_frsize - self.path(node, "other").stat().st_size
+
     def log_bytes(self, node: Node) -> int:
         with contextlib.suppress(FileNotFoundError):
             return sum(segment.stat().st_size for segment in self.path(node, "wal").iterdir())
@@ -212,18 +217,22 @@ def test_members_delete_although_another_program_took_all_space(disks: Disks, is
 
 def test_a_leader_without_room_hands_over_waits_and_goes_on(disks: Disks) -> None:
     full = disks.cluster.leader()
-    other = disks.cluster.others(full)[0]
+    others = disks.cluster.others(full)
+    for node in others:
+        disks.mount(node, "remount,size=200m")
     disks.fill(full, left=16 * MIB)
     full.wait_logged("this leader hands over")
-    for number in range(24):
-        V3(other).put(f"k/{number}", LARGE)
+    # A member that refuses entries can still catch up by snapshots, so the data must exceed all that it can store.
+    keys = [f"k/{number}" for number in range(disks.capacity_bytes(full) // len(LARGE) + 1)]
+    for key in keys:
+        V3(others[0]).put(key, LARGE)
     full.wait_logged("to take further writes")
     wait_for("the refusal", lambda: "waits for room" in full.get("/health").body.decode(), 30)
     assert full.get("/livez").status == 200
     wait_for("its advice", lambda: f"the disk of {full.data_dir} is full" in "".join(disks.cli("status")[1:]), 30)
     disks.path(full, "other").unlink()
     full.wait_healthy()
-    assert V3(full).get("k/23") == LARGE
+    assert V3(full).get(keys[-1]) == LARGE
 
 
 def test_a_job_trains_on_while_all_disks_are_full(disks: Disks) -> None:
