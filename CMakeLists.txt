@@ -120,7 +120,7 @@ function(rally_instrument name)
   target_precompile_headers(${name} REUSE_FROM rally_precompiled)
 endfunction()
 
-# All headers that are generated from protos: what tests/lint needs of a build.
+# All headers that are generated from protos: what tests/clang-tidy needs of a build.
 add_custom_target(generated_headers)
 
 # The compiler needs up to 20 s for the headers of one source, so RALLY_UNITY compiles a library in a few large batches.

@@ -6,6 +6,7 @@ import sys
 import cluster_fixtures
 import processes
 import pytest
+import shared_torch
 import thread_modes
 from cluster import WaitTimeout, find_binary
 
@@ -23,6 +24,7 @@ def pytest_configure(config):
     except SystemExit as error:
         raise pytest.UsageError(str(error)) from None
     processes.watch_all()
+    shared_torch.is_enabled = True
     config.pluginmanager.register(cluster_fixtures)
     config.pluginmanager.register(thread_modes)
 

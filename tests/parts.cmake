@@ -1,8 +1,10 @@
 # The table of all tests. CTest and tests/run both read it. A part is a group of tests, and a check is one command of a part.
 #
-# rally_part(NAME "line of the help" [PRESET name] [TARGETS ...] [NEEDS ...] [ENV ...] [BACKGROUND]) sets these for the checks below it.
+# rally_part(NAME "line of the help" [PRESET name] [TARGETS ...] [NEEDS ...] [ENV ...] [SOURCES ...] [BACKGROUND]) sets these
+# for the checks below it.
 # rally_check(NAME TIER COST [options] COMMAND ... | PYTEST ...) registers a test of CTest, with its part, tier and needs as labels.
-#   TIER     `default` runs in tests/run, `ci` is added by .ci/run, and `extra` runs only with its part or with `all`.
+#   TIER     `default` runs in tests/run. .ci/run adds `gate`, and `ci` if its SOURCES have changed.
+#            `extra` runs only with its part or with `all`.
 #            `named` repeats tests of other checks, so it runs only with its part.
 #   COST     is the rough time in seconds on 2 cores. CTest starts the dearest checks first.
 #   PRESET   is the build that has the check. The default is `release`, which includes a build without a preset.
@@ -10,6 +12,7 @@
 #   TARGETS  are built first.
 #   NEEDS    are rows of runner/needs.py.
 #   ENV      sets variables that the user has not set.
+#   SOURCES  are git pathspecs: the check's own files, and the subjects in which it finds faults that `default` and `gate` miss.
 #   CORES    is the number of cores that it uses, or ALL. PYTEST implies ALL.
 #   PYTEST   takes arguments of support/run_tests.py.
 # BACKGROUND lets tests/run run a part's checks at idle priority, beside the tests of processes. They may then stand still
@@ -22,6 +25,18 @@ set(raft_sim ${programs}/rallypoint_sim)
 set(node_sim ${programs}/rallypoint_node_sim)
 set(sanitizers ASAN_OPTIONS=detect_leaks=1:strict_string_checks=1:malloc_context_size=12 UBSAN_OPTIONS=print_stacktrace=1)
 set(plug_in tests/client/python)
+set(sources_of_all CMakeLists.txt CMakePresets.json server/libraries.cmake tests/CMakeLists.txt tests/runner tests/permitted_skips.toml
+  deploy/packages.txt .python-version)
+set(sources_of_pytest .pytest.ini tests/conftest.py tests/support/*.py)
+set(server_sources raft/*.cc raft/*.h raft/*.proto storage/*.cc storage/*.h storage/*.proto server/*.cc server/*.h server/*.proto
+  rendezvous/*.cc rendezvous/*.h rendezvous/*.proto)
+set(cpp_sources ${server_sources} client/*.cc client/*.h)
+set(test_support tests/support/*.cc tests/support/*.h)
+set(training_sources rendezvous server/training)
+set(plug_in_sources ${training_sources} client/python client/c client/sessions client/store deploy/plug-in-env deploy/torch-python)
+set(replication_sources raft storage server/node server/state server/coordination server/lifecycle server/common/threads)
+set(raft_core TARGETS rallypoint_sim SOURCES raft storage/wal storage/fs tests/raft/support COMMAND ${raft_sim})
+set(members TARGETS rallypoint_node_sim SOURCES ${server_sources} COMMAND ${node_sim})
 # The process tests mostly wait, so more of them run at once.
 math(EXPR process_jobs "${cores} + 3")
 if(process_jobs GREATER 16)  # Each job holds blocks of ports, and all share one disk.
@@ -47,9 +62,8 @@ function(unit_checks prefix tier left_out)  # The further arguments are the prog
 endfunction()
 
 function(short_simulations prefix sample_tier tier)
-  rally_check(${prefix}sim_short ${tier} 5 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1:300 --jobs 2)
-  rally_check(${prefix}sim_same_seed_same_trace ${tier} 1 TARGETS rallypoint_sim COMMAND ${raft_sim} --seed 7)
-  set(members TARGETS rallypoint_node_sim COMMAND ${node_sim})
+  rally_check(${prefix}sim_short ${tier} 5 CORES 2 ${raft_core} --seeds 1:300 --jobs 2)
+  rally_check(${prefix}sim_same_seed_same_trace ${tier} 1 ${raft_core} --seed 7)
   rally_check(${prefix}node_sim_short ${sample_tier} 15 CORES 2 ${members} --seeds 1:150 --jobs 2)
   rally_check(${prefix}node_sim_same_seed_same_trace ${sample_tier} 1 ${members} --seed 7)
   rally_check(${prefix}node_sim_operators ${tier} 30 CORES 2 ${members} --mode operators --seeds 1:400 --jobs 2)
@@ -57,7 +71,8 @@ function(short_simulations prefix sample_tier tier)
   rally_check(${prefix}node_sim_steady_hour ${tier} 5 ${members} --mode steady --seeds 1:1)
   rally_check(${prefix}node_sim_power_losses ${tier} 5 ${members} --mode power-losses --seeds 1:5)
   rally_check(${prefix}node_sim_small_disks ${tier} 10 CORES 2 ${members} --mode small-disks --seeds 1:100 --jobs 2)
-  rally_check(${prefix}liveness_sim ${tier} 30 TARGETS rallypoint_liveness_sim ENV RALLY_TICK_MINUTES=240 COMMAND ${programs}/rallypoint_liveness_sim)
+  rally_check(${prefix}liveness_sim ${tier} 30 TARGETS rallypoint_liveness_sim ENV RALLY_TICK_MINUTES=240 SOURCES ${cpp_sources}
+    COMMAND ${programs}/rallypoint_liveness_sim)
 endfunction()
 
 function(planted_bugs prefix tier)
@@ -66,16 +81,17 @@ function(planted_bugs prefix tier)
 endfunction()
 
 function(long_simulations prefix tier)
-  rally_check(${prefix}sim_ci ${tier} 25 CORES 2 TARGETS rallypoint_sim COMMAND ${raft_sim} --seeds 1000:4000 --jobs 2)
+  rally_check(${prefix}sim_ci ${tier} 25 CORES 2 ${raft_core} --seeds 1000:4000 --jobs 2)
   # With fewer seeds, it would not check that every fault and workload is reached.
-  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 TARGETS rallypoint_node_sim COMMAND ${node_sim} --seeds 1000:400 --jobs 2)
+  rally_check(${prefix}node_sim_ci ${tier} 40 CORES 2 ${members} --seeds 1000:400 --jobs 2)
   rally_check(${prefix}liveness_sim_busy_year extra 60 TARGETS rallypoint_liveness_sim
     COMMAND ${programs}/rallypoint_liveness_sim --gtest_filter=Aging.EverythingLevelsOffWithinAYear)
 endfunction()
 
 rally_part(process "* real members: kill -9, bad input, full disks, old data, and the move from etcd" TARGETS product NEEDS torch etcd)
 rally_check(process default 400 PYTEST tests/process tests/released -m "not slow" --jobs ${process_jobs})
-rally_check(process-slow ci 100 NEEDS shells PYTEST tests/process tests/released -m slow --jobs ${process_jobs})
+rally_check(process-slow ci 100 NEEDS shells SOURCES ${cpp_sources} tests/process tests/released tests/client/*.cc docs/operations
+  PYTEST tests/process tests/released -m slow --jobs ${process_jobs})
 rally_subject(api "etcd's v3 API and our own services, over gRPC and HTTP" 40)
 rally_subject(cli "the client commands" 60 shells)
 rally_subject(cluster "replication, failover and changes of the members" 70)
@@ -87,28 +103,39 @@ rally_subject(recovery "starts, lost data, backups, restores, and the move from 
 rally_subject(security "TLS, users, permissions and the audit log" 50)
 rally_subject(training "runs, jobs, agents and worker stores" 70)
 
-rally_part(clients "* the Python package, the plug-in and the C++ client" TARGETS product NEEDS torch)
-rally_check(clients-sample default 30 PYTEST ${plug_in} tests/client/cpp -m sample)
-rally_check(clients ci 400 PYTEST ${plug_in} tests/client/cpp -m "not (sample or current_torch or variant)")
-# CI runs the main scenarios on a current PyTorch. Of these, only the sample also runs on the system's.
-rally_check(clients-variants extra 200 PYTEST ${plug_in} tests/client/cpp -m "not sample and (current_torch or variant)")
+rally_part(clients "* the Python package, the plug-in and the C++ client, on the current PyTorch" TARGETS product NEEDS plug-in)
+set(clients PYTEST ${plug_in} tests/client/cpp --jobs ${process_jobs})
+rally_check(clients-sample default 30 ${clients} -m sample)
+rally_check(clients-main gate 100 ${clients} -m "main and not sample")
+rally_check(clients ci 400 SOURCES ${plug_in_sources} client :!client/cli ${plug_in} tests/client/cpp docs/clients docs/training/store.md
+  deploy/quickstart* deploy/toolchain deploy/conda* ${clients} -m "not (sample or main or variant)")
+rally_check(clients-variants extra 200 ${clients} -m "variant and not (sample or main)")
+rally_check(clients-member-faults ci 30 SOURCES ${plug_in_sources} tests/conformance/torch_elastic.py
+  PYTEST tests/conformance/torch_elastic.py -k [rallypoint])
 
-rally_part(torch "* PyTorch's launcher with its own backends for etcd" TARGETS product NEEDS torch)
-rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py)
+rally_part(oldest-torch "+ a sample of the plug-in's tests on PyTorch 2.5 with Python 3.10" TARGETS product NEEDS oldest-plug-in)
+rally_check(oldest-torch ci 40 SOURCES ${plug_in_sources} ${plug_in} PYTEST ${plug_in} -m sample)
 
-rally_part(faults "* clusters under faults of networks, disks, clocks and operators; needs root" TARGETS product NEEDS namespaces fuse tun go etcd)
+rally_part(torch "* the launcher of the system's PyTorch with its own backends for etcd" TARGETS product NEEDS torch)
+rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py -k "not [rallypoint]" --jobs ${process_jobs})
+
+rally_part(faults "* clusters under faults of networks, disks, clocks and operators; needs root" TARGETS product NEEDS namespaces fuse tun go etcd
+  SOURCES tests/faults)
 set(faults COMMAND tests/faults/run --peer none)
 rally_check(faults-sample default 30 CORES ALL ${faults} --faults all,-operator-*,-member-*,-link-slow --disk-size 100MiB --minutes 0.2 --seed 2)
 rally_check(faults-units ci 30 CORES ALL ENV CGO_ENABLED=0 COMMAND env -C tests/faults go test -v ./...)
-rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1
+rally_check(faults-threads gate 100 ENV RALLYPOINT_THREADS=4 ${faults} --faults all,-operator-* --minutes 1.5 --seed 1)
+rally_check(faults-beside-etcd ci 110 CORES ALL ENV RALLYPOINT_THREADS=1 SOURCES ${replication_sources}
   COMMAND tests/faults/run --faults all,-operator-* --minutes 1.5 --seed 1)
-rally_check(faults-threads ci 100 ENV RALLYPOINT_THREADS=4 ${faults} --faults all,-operator-* --minutes 1.5 --seed 1)
-rally_check(faults-operators ci 105 ${faults} --faults all,-member-*,-upgrade,-bit-flip --workload all,-service --minutes 1.8 --seed 11 --rate 5)
-rally_check(faults-refounding ci 95 ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --workload ledger --minutes 1.5 --seed 12)
+rally_check(faults-operators ci 105 SOURCES ${replication_sources} client/cli
+  ${faults} --faults all,-member-*,-upgrade,-bit-flip --workload all,-service --minutes 1.8 --seed 11 --rate 5)
+rally_check(faults-refounding ci 95 SOURCES ${replication_sources} client/cli
+  ${faults} --faults all,-member-*,-upgrade,-bit-flip,-operator-*,refound-* --workload ledger --minutes 1.5 --seed 12)
 # The checker applies its strict limit for noticing a dead agent only while no fault is active.
-rally_check(faults-deaths ci 40 ${faults} --faults none --workload rendezvous --minutes 0.5)
+rally_check(faults-deaths ci 40 SOURCES ${training_sources} client/sessions ${faults} --faults none --workload rendezvous --minutes 0.5)
 
-rally_part(file-faults "+ a real member whose file operations fail, one in each case" TARGETS product)
+rally_part(file-faults "+ a real member whose file operations fail, one in each case" TARGETS product
+  SOURCES ${replication_sources} tests/file_faults ${sources_of_pytest})
 # A busy machine runs fewer of the cases, and its members may take longer to recover.
 rally_check(file-faults ci 50 CORES ALL COMMAND ${python} tests/file_faults/sweep.py --seed 1 --cases 100 --seconds 20 --recovery-seconds 60)
 
@@ -116,49 +143,58 @@ rally_check(file-faults ci 50 CORES ALL COMMAND ${python} tests/file_faults/swee
 rally_part(unit "* the unit tests" TARGETS unit_tests ENV RALLY_SIM_SCALE=20)
 unit_checks("" default "" ${unit_programs})
 
-rally_part(sim "* the simulations, and whether they find every planted bug" BACKGROUND)
+rally_part(sim "* the simulations, and whether they find every planted bug" BACKGROUND SOURCES tests/sim ${test_support})
 short_simulations("" default ci)
-planted_bugs("" ci)
+planted_bugs("" gate)
 long_simulations("" ci)
 set(agent_sim TARGETS rallypoint_cluster_sim COMMAND ${python} tests/sim/agents/run.py --cluster ${programs}/rallypoint_cluster_sim)
-rally_check(agent_sim ci 25 ${agent_sim} --seeds 1:150)
-rally_check(agent_sim_planted_bugs ci 10 ${agent_sim} --bugs all)
+rally_check(agent_sim ci 25 SOURCES ${plug_in_sources} ${agent_sim} --seeds 1:150)
+rally_check(agent_sim_planted_bugs gate 10 ${agent_sim} --bugs all)
 
-rally_part(current-torch "+ the plug-in on a current PyTorch, which takes 5.4 GB; CI runs the main scenarios" TARGETS product NEEDS python current-torch)
-rally_check(current-torch-main ci 150 PYTEST ${plug_in} -m current_torch)
-rally_files_matching(torch_tests "(import|from) (torch|training)[ .]?" ${plug_in}/test_*.py)
-rally_check(current-torch extra 900 PYTEST ${torch_tests} -m "not current_torch")
-
-rally_part(beside-c10d "+ faults during saves, under both c10d and the plug-in; CI runs a sample" TARGETS product NEEDS python current-torch)
+rally_part(beside-c10d "+ faults during saves, under both c10d and the plug-in; CI runs a sample" TARGETS product NEEDS plug-in
+  SOURCES ${plug_in_sources} tests/beside_c10d)
 set(kept_work PYTEST tests/beside_c10d/test_kept_work.py)
-rally_check(beside-c10d-sample ci 100 ${kept_work} -m current_torch)
-rally_check(beside-c10d extra 2000 ${kept_work} -m "not current_torch" --jobs ${process_jobs})
+rally_check(beside-c10d-sample ci 100 ${kept_work} -m main)
+rally_check(beside-c10d extra 2000 ${kept_work} -m "not main" --jobs ${process_jobs})
 rally_check(public-launches extra 600 NEEDS namespaces PYTEST tests/beside_c10d/test_public_launches.py --jobs 1)  # It installs Accelerate and DeepSpeed.
 rally_check(beside-last-release extra 80 NEEDS last-release PYTEST tests/beside_c10d/test_last_release.py --jobs 1)
 
-rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root; CI omits variants" TARGETS product NEEDS torch namespaces)
+rally_part(embedded "+ jobs that bring their own members, on hosts in namespaces; needs root; CI omits variants" TARGETS product NEEDS plug-in namespaces
+  SOURCES ${plug_in_sources} server/lifecycle tests/embedded)
 rally_check(embedded ci 100 PYTEST tests/embedded -m "not variant" --jobs ${process_jobs})
 rally_check(embedded-variants extra 60 PYTEST tests/embedded -m variant)
 
-rally_part(artifacts "+ the archive, the image and the compose file; with `all`, the Debian package" TARGETS product NEEDS containers etcd)
+rally_part(artifacts "+ the archive, the image and the compose file; with `all`, the Debian package" TARGETS product NEEDS containers etcd
+  SOURCES deploy client/python/build_support client/python/pyproject.toml server/main.cc server/common/config server/lifecycle/startup
+  tests/packages .github docs README.md CHANGELOG.md)
 rally_check(artifacts ci 60 PYTEST tests/packages --jobs 1)  # Each further job would pack the binary again.
 
-rally_part(console "+ the web console in Chromium" TARGETS product NEEDS torch chromium npm)
+rally_part(console "+ the web console in Chromium" TARGETS product NEEDS plug-in-for-agents chromium npm
+  SOURCES server/clients/console server/clients/api server/clients/auth server/doctor ${training_sources} client/python tests/console)
 rally_check(console ci 150 PYTEST tests/console --jobs 2)  # Each job starts a browser, and plays the scene of jobs for itself.
 
-rally_part(monitoring "+ the alert rules and the dashboard with a real Prometheus" TARGETS product NEEDS prometheus)
+rally_part(monitoring "+ the alert rules and the dashboard with a real Prometheus" TARGETS product NEEDS prometheus
+  SOURCES ${server_sources} deploy/helm/rallypoint/files docs/operations/monitoring.md tests/monitoring)
 rally_check(monitoring ci 30 PYTEST tests/monitoring)
 
-rally_part(proxies "+ members behind a real HAProxy" TARGETS product NEEDS haproxy)
+rally_part(proxies "+ members behind a real HAProxy" TARGETS product NEEDS haproxy
+  SOURCES server/clients client server/common/tls tests/proxies docs/operations)
 rally_check(proxies ci 30 PYTEST tests/proxies)
 
-rally_part(buckets "+ backups in a mounted bucket; needs root and micromamba" TARGETS product NEEDS namespaces fuse micromamba s3fs)
+rally_part(buckets "+ backups in a mounted bucket; needs root and micromamba" TARGETS product NEEDS namespaces fuse micromamba s3fs
+  SOURCES storage/backup storage/fs server/lifecycle client/cli tests/buckets docs/operations)
 rally_check(buckets ci 30 PYTEST tests/buckets --jobs 1)  # Each job would fetch the server.
 
-rally_part(lint "+ the linters and type checkers, on the files that are newer than release 0.1.0" TARGETS generated_headers NEEDS linters python go npm BACKGROUND)
-rally_check(lint ci 200 CORES ALL COMMAND tests/lint)
+rally_part(lint "+ clang-tidy and go vet; tests/lint has the checks that need no build" BACKGROUND)
+rally_check(clang-tidy ci 100 CORES ALL TARGETS generated_headers NEEDS clang-tidy SOURCES *.cc *.h .clang-tidy tests/clang-tidy COMMAND tests/clang-tidy)
+foreach(module IN ITEMS faults bench/scale)  # The other modules have too many dependencies.
+  get_filename_component(name ${module} NAME)
+  rally_check(go-vet-${name} ci 10 NEEDS go ENV CGO_ENABLED=0 SOURCES tests/${module} COMMAND go -C tests/${module} vet ./...)
+endforeach()
 
-rally_part(asan "+ the shorter unit tests under AddressSanitizer and UBSan" PRESET asan TARGETS unit_tests NEEDS clang ENV ${sanitizers} RALLY_SIM_SCALE=2)
+rally_part(asan "+ the shorter unit tests under AddressSanitizer and UBSan" PRESET asan TARGETS unit_tests NEEDS clang ENV ${sanitizers} RALLY_SIM_SCALE=2
+  SOURCES ${cpp_sources} tests/raft tests/storage tests/server tests/rendezvous tests/client/*.cc tests/client/*.h tests/sim/*.cc tests/sim/*.h
+  ${test_support} tests/clang.cmake)
 file(STRINGS ${top}/tests/long_under_sanitizers.txt long_tests REGEX "^[^#]")
 list(JOIN long_tests ":" long_tests)
 unit_checks(asan- ci "Tidy*:${long_tests}" ${unit_programs})  # The tests of tidy_test.cc run no code of the product.
@@ -167,7 +203,7 @@ if("$ENV{RALLYPOINT_FUZZ_SECONDS}" STREQUAL "")  # A search of a given length ne
   set(fuzz_priority BACKGROUND)
 endif()
 rally_part(fuzz "+ each libFuzzer target on its corpus, and on inputs from a fixed seed" PRESET asan TARGETS rallypoint_fuzz NEEDS clang
-  ${fuzz_priority})
+  ${fuzz_priority} SOURCES ${cpp_sources} ${test_support} tests/fuzz tests/clang.cmake)
 file(GLOB fuzzers ${top}/tests/fuzz/fuzz_*.cc)
 list(TRANSFORM fuzzers REPLACE ".*/fuzz_([^/]*)[.]cc$" "\\1")
 foreach(name IN LISTS fuzzers)
@@ -221,5 +257,5 @@ rally_check(go-suites extra 3000 CORES ALL NEEDS namespaces go COMMAND tests/con
 rally_part(kubernetes "  the Helm chart on a real Kubernetes; needs micromamba, and without root it is only rendered" TARGETS product
   NEEDS micromamba kubernetes-tools)
 rally_check(chart extra 30 PYTEST tests/kubernetes/test_rendering.py --jobs 1)
-rally_check(kubernetes extra 2500 NEEDS namespaces cgroups torch last-release
+rally_check(kubernetes extra 2500 NEEDS namespaces cgroups plug-in-for-agents last-release
   PYTEST tests/kubernetes --ignore tests/kubernetes/test_rendering.py --jobs 1)  # There is one node.

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from processes import Process
 from scenario_results import FOLDER, write_table
-from training import PYTHON, finds_plug_ins, python_environment
+from training import PYTHON, python_environment
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
@@ -21,8 +21,6 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 @pytest.fixture(scope="session", autouse=True)
 def environment() -> Iterator[dict[str, str]]:
     """Changes the variables that all agents get."""
-    if not finds_plug_ins():
-        pytest.skip("needs a current PyTorch with the package in its environment: RALLYPOINT_TORCH_PYTHON")
     variables = python_environment()
     with pytest.MonkeyPatch.context() as patch:
         # Without cached byte code, each import of torch takes three times as long.

@@ -30,7 +30,7 @@ def install_wrappers() -> None:
     python = WRAPPERS / "bin/python"
     subprocess.run([PYTHON, "-m", "venv", "--system-site-packages", "--without-pip", WRAPPERS], check=True)
     own, base = (subprocess.check_output([each, "-c", SITE_PACKAGES], text=True).strip() for each in (python, PYTHON))
-    pathlib.Path(own, "torch.pth").write_text(base)
+    pathlib.Path(own, "torch.pth").write_text(f"import site; site.addsitedir({base!r})")
     rows = map(str.split, (REPOSITORY / "deploy/packages.txt").read_text().splitlines())
     pinned = [row[1] for row in rows if row[:1] == ["pypi-launchers"]]
     wanted = [package for package in pinned if package.startswith(("accelerate=", "deepspeed="))]

@@ -18,7 +18,7 @@ from scenario_static import StaticJob
 from scenario_table import SCENARIOS, Keeper, Scenario
 
 ROWS = [
-    pytest.param(row, backend, id=f"{row.name}-{column}", marks=[pytest.mark.current_torch] if is_sample else [])
+    pytest.param(row, backend, id=f"{row.name}-{column}", marks=[pytest.mark.main] if is_sample else [])
     for row in SCENARIOS
     for backend, column, is_sample in [
         ("rallypoint", "cluster", row.is_sample),

@@ -44,7 +44,8 @@ def test_a_job_from_the_wheel_loses_its_first_host_and_finishes(job: LanJob, tmp
     paths = subprocess.check_output([PYTHON, "-I", "-c", r"import sys; print(*sys.path, sep='\n')"], text=True)
     (next(tmp_path.glob("venv/lib/*/site-packages")) / "torch.pth").write_text(paths)
     (tmp_path / "train.py").write_text(EXAMPLE.read_text())
-    job.launcher[0], job.environment = str(python), {"PATH": os.environ["PATH"], "OMP_NUM_THREADS": "1"}
+    job.launcher = [python, "-m", "torch.distributed.run"]
+    job.environment = {"PATH": os.environ["PATH"], "OMP_NUM_THREADS": "1"}
     job.start("abc", "--nnodes=2:3", "--rdzv_endpoint=a,b,c", QUICK, script=["train.py", "--checkpoint=saved.pt"])
     wait_for("a checkpoint", (tmp_path / "saved.pt").exists, 120)
     assert os.readlink(f"/proc/{job.members('a')[0]}/exe").startswith(str(tmp_path / "venv"))

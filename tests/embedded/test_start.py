@@ -2,6 +2,7 @@
 
 import pathlib
 import re
+import sys
 
 import pytest
 from cluster import find_binary, wait_for
@@ -84,9 +85,9 @@ def test_a_port_in_use_and_an_ordinary_cluster_are_refused(job: LanJob) -> None:
 @pytest.mark.parametrize("options", ["--rdzv_endpoint=a,b,c", "--rdzv_endpoint=meet --rdzv_conf=store_type=file"])
 def test_a_program_launches_twice_in_a_row(job: LanJob, tmp_path: pathlib.Path, options: str) -> None:
     (tmp_path / "meet.rallypoint").write_text("e:1")  # as a killed launch leaves it
-    (tmp_path / "twice.py").write_text("from rallypoint.torchrun import main\nmain()\nmain()\n")
+    (tmp_path / "twice.py").write_text("from torch.distributed.run import main\nmain()\nmain()\n")
     (tmp_path / "finish").touch()
-    job.launcher[1:] = ["twice.py"]
+    job.launcher = [sys.executable, "twice.py"]
     job.start("abcd", "--nnodes=4", *options.split())
     job.finish()
     assert [sorted(job.next_workers(4)) for _ in range(2)] == [list("abcd")] * 2

@@ -3,6 +3,7 @@
 import re
 import signal
 import subprocess
+import sys
 from typing import Any
 
 import pytest
@@ -181,7 +182,7 @@ def test_a_silent_node_is_given_up_when_its_round_has_ended(job: LanJob, end: st
 
 def test_a_member_port_that_is_taken_or_closed_is_named_and_can_be_chosen(job: LanJob) -> None:
     listen = "import socket, time; server = socket.create_server(('', 4987)); print(flush=True); time.sleep(600)"
-    with Process([*job.on("a"), job.launcher[0], "-c", listen], stdout=subprocess.PIPE) as other:
+    with Process([*job.on("a"), sys.executable, "-c", listen], stdout=subprocess.PIPE) as other:
         other.stdout.readline()
         start(job, {"a": 0})
         start(job, {"b": 1}, master="c")

@@ -10,15 +10,16 @@ from typing import Any
 import yaml
 from cluster import REPOSITORY, find_c_library
 from kube import Namespace, read_block
+from training import PYTHON, TORCHRUN
 
 MANUAL = "docs/training/kubernetes.md"
+PRINT_FOLDERS = r"import sys; print(sys.base_prefix, *[p for p in sys.path if p.endswith('-packages')], sep='\n')"
 
 
 def _use_this_machine(job: dict[str, Any], kube: Namespace, work: Path) -> None:
     pod = job["spec"]["template"]["spec"]
     container = pod["containers"][0]
-    python = subprocess.check_output([REPOSITORY / "deploy" / "torch-python"], text=True).strip()
-    container["command"][:1] = [python, "-m", "rallypoint.torchrun"]  # Debian's PyTorch does not look for plug-ins.
+    container["command"][0] = TORCHRUN
     container.update(image="localhost/pause:1", workingDir=str(work), securityContext={"runAsUser": 0})
     library = Path(find_c_library()).resolve()
     variables = {"PYTHONPATH": str(REPOSITORY / "client" / "python"), "RALLYPOINT_C_LIBRARY": str(library)}
@@ -26,7 +27,8 @@ def _use_this_machine(job: dict[str, Any], kube: Namespace, work: Path) -> None:
     binary = (kube.folder / "bin" / "rallypoint").resolve()
     variables["RALLYPOINT_BINARY"] = str(binary)
     folders = {"/usr", "/lib", "/lib64", "/etc/alternatives", str(REPOSITORY), str(library.parent)}
-    folders |= {str(Path(python).parents[1]), str(binary.parent), str(work)}
+    of_python = subprocess.check_output([PYTHON, "-I", "-c", PRINT_FOLDERS], text=True).splitlines()
+    folders |= {*of_python, str(binary.parent), str(work)}
     pod["volumes"] = [{"name": "tmp", "emptyDir": {}}]  # The image has no such folder.
     container["volumeMounts"] = [{"name": "tmp", "mountPath": "/tmp"}]
     for number, path in enumerate(sorted(path for path in folders if Path(path).exists())):

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from needs import IS_CONDA, NEEDS, TOP
+from passes import find_record, save_record
 from results import LOGS, Result
 
 CORES = str(len(os.sched_getaffinity(0)))
@@ -27,6 +28,11 @@ class Check:
     labels: list[str]
     targets: list[str]
     needs: list[str]
+    sources: list[str]
+    command: list[str]
+
+    def record(self) -> Path | None:
+        return find_record(repr(self), self.sources) if "ci" in self.labels else None
 
 
 def environment_of(preset: str) -> list[str]:
@@ -35,7 +41,7 @@ def environment_of(preset: str) -> list[str]:
 
 def read_table() -> list[Check]:
     text = subprocess.check_output(["cmake", "-P", "tests/parts.cmake"], cwd=TOP, text=True)
-    rows = [line.removeprefix("-- ").split("|") for line in text.splitlines()]
+    rows = [line.removeprefix("-- ").split("|", 6) for line in text.splitlines()]
     checks = [Check(row[0], row[1], *(column.replace(";", " ").split() for column in row[2:])) for row in rows]
     for check in checks:
         if check.preset == "release":
@@ -142,6 +148,8 @@ class Run:
         self.began = time.monotonic()
         self.results: dict[str, list[Result]] = {}  # The keys are the rows of the summary.
         self.ended_in_background: list[Check] = []
+        self.records: dict[str, Path | None] = {}  # These belong to the sources at the start of the run.
+        self.left_out: list[Check] = []
 
     def add(self, row: str, result: Result) -> bool:
         self.results.setdefault(row, []).append(result)
@@ -151,6 +159,15 @@ class Run:
         heading(f"{row}: {subject}")
         with Step(f"{row}-{subject}", script) as step:
             return self.add(row, step.wait())
+
+    def leave_out_passed(self, checks: list[Check], labels: Sequence[str]) -> list[Check]:
+        """Returns the others. A check also runs if another label than `ci` asks for it."""
+        self.records = {check.name: check.record() for check in checks}
+        for check in checks:
+            record = self.records[check.name]
+            if record and record.exists() and set(labels) & {"all", *check.labels} == {"ci"}:
+                self.left_out.append(check)
+        return [check for check in checks if check not in self.left_out]
 
     def skip_impossible(self, checks: list[Check]) -> list[Check]:
         """Returns the others. Nothing is installed or built for a check that this machine cannot run."""
@@ -190,7 +207,10 @@ class Run:
                 Result.forget(check.name)
             subprocess.call(ctest_command(remaining, f"build/{preset}"))
         for check in checks:
-            self.add(check.labels[0], Result.load(check.name))
+            result, record = Result.load(check.name), self.records[check.name]
+            # If a source has changed during the run, nobody knows which content has passed.
+            if self.add(check.labels[0], result) and result.passed and record and record == check.record():
+                save_record(record)
 
     @contextlib.contextmanager
     def background(self, checks: list[Check]) -> Iterator[None]:
@@ -233,6 +253,9 @@ class Run:
         for name, row in self.results.items():
             took, cpu = sum(result.seconds for result in row), sum(result.cpu_seconds for result in row)
             print(f"   {name:22}{sum(result.passed for result in row) or '':7}{took:9.0f}{cpu:13.0f}")
+        for part in distinct(check.labels[:1] for check in self.left_out):
+            names = " ".join(check.name for check in self.left_out if check.labels[0] == part)
+            print(f"   {part}: not run, because they have passed on the same sources: {names}")
         for result in sorted(results, key=lambda result: result.failed > 0):
             for note in result.notes:
                 print(f"   {result.name}: {note[:400]}")
@@ -242,7 +265,7 @@ class Run:
             for test in result.flaky:
                 print(f"   {result.name}: flaky {test[:400]}")
         passed, failed = sum(result.passed for result in results), sum(result.failed for result in results)
-        if passed + failed == 0:
+        if passed + failed == 0 and not self.left_out:
             print("   nothing ran")
             failed = 1
         print(f"{passed} passed, {failed} failed, {sum(result.skipped for result in results)} skipped")
@@ -258,7 +281,7 @@ def main(labels: list[str]) -> int:
     if "all" in labels:
         os.environ["RALLYPOINT_LONG_TESTS"] = "1"
     run = Run()
-    checks = run.skip_impossible(checks)
+    checks = run.skip_impossible(run.leave_out_passed(checks, labels))
     run.install_packages(checks)
     run.build_and_test(checks)
     return run.summarize()

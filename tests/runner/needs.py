@@ -1,6 +1,7 @@
 """What the checks of tests/parts.cmake may need: how tests/run installs it, and how a check sees that it is missing."""
 
 import dataclasses
+import importlib.util
 import os
 import shutil
 import subprocess
@@ -9,7 +10,6 @@ from pathlib import Path
 
 TOP = Path(__file__).resolve().parents[2]
 IS_CONDA = "RALLY_CONDA_TEST" in os.environ  # `deploy/conda-env --test` sets it.
-CURRENT_TORCH = TOP / "build/current-torch"
 LAST_RELEASE = (TOP / "tests/released/last_release.txt").read_text().strip()
 RELEASED_BINARY = TOP / f"build/release-{LAST_RELEASE}/build/release/rallypoint"
 
@@ -39,24 +39,30 @@ def unpacked(group: str, name: str) -> Need:
     return Need(f"`{' '.join(command)}`", f"test -d build/{name}", fetch=command)
 
 
+def output_of(*command: str) -> str:
+    return subprocess.check_output(command, cwd=TOP, text=True).strip()
+
+
 def find_torch() -> dict[str, str]:
-    """deploy/torch-python makes this environment on a system that offers no PyTorch."""
-    if os.environ.get("RALLYPOINT_TORCH_PYTHON") or not (TOP / "build/torch/installed").exists():
+    """A system that offers no PyTorch takes that of the plug-in's tests."""
+    if os.environ.get("RALLYPOINT_TORCH_PYTHON") or importlib.util.find_spec("torch"):
         return {}
-    return {"RALLYPOINT_TORCH_PYTHON": str(TOP / "build/torch/bin/python")}
+    return {"RALLYPOINT_TORCH_PYTHON": output_of("deploy/torch-python")}
 
 
-def install_plug_in() -> dict[str, str]:
+def plug_in(folder: str, *options: str, runs_pytest: bool = True) -> Need:
     """PyTorch finds only an installed plug-in. It is installed for each check, so it is never older than its source."""
-    python = str(CURRENT_TORCH / "bin/python")
-    build = str(Path(os.environ["RALLYPOINT_BINARY"]).resolve().parent)
-    options = ["--quiet", "--force-reinstall", "--no-deps", "--no-build-isolation"]
-    command = [python, "-m", "pip", "install", *options, str(TOP / "client/python")]
-    subprocess.run(command, env={**os.environ, "RALLYPOINT_BUILD": build}, check=True)
-    # Without the entry point, the scenarios would pass with our own launcher instead of torchrun.
-    variables = {**os.environ, "RALLYPOINT_TORCH_PYTHON": python, "PYTHONPATH": str(TOP / "tests/support")}
-    subprocess.run([python, "-c", "import training; assert training.finds_plug_ins()"], env=variables, check=True)
-    return {"RALLYPOINT_TORCH_PYTHON": python, "RALLYPOINT_PYTEST_PYTHON": python}
+    command = ("deploy/torch-python", *options)
+
+    def install() -> dict[str, str]:
+        rows = map(str.split, (TOP / "deploy/packages.txt").read_text().splitlines())
+        tools = [row[1] for row in rows if row[:1] == ["pypi-tests"]]
+        build = os.path.dirname(os.path.realpath(os.environ["RALLYPOINT_BINARY"]))
+        output_of("deploy/plug-in-env", folder, output_of(*command), build, *tools)
+        python = str(TOP / folder / "bin/python")
+        return {"RALLYPOINT_TORCH_PYTHON": python} | ({"RALLYPOINT_PYTEST_PYTHON": python} if runs_pytest else {})
+
+    return Need(f"`{' '.join(command)}`", fetch=command, variables=install)
 
 
 def find_last_release() -> dict[str, str]:
@@ -74,14 +80,13 @@ NEEDS = {
     "fuse": Need("/dev/fuse", "test -c /dev/fuse"),
     "tun": Need("/dev/net/tun", "test -c /dev/net/tun"),
     "micromamba": Need("micromamba", "command -v micromamba"),
-    "python": Need("the Python of .python-version", 'python$(cat .python-version) -c ""'),
     "debian": Need("Debian's packages", "false" if IS_CONDA else "true"),
     "chromium": packages("console"),
     "clang": packages("fuzz"),
     "containers": packages("packages"),
     "go": Need("Go 1.27", "deploy/install-packages --check cluster && go -C tests/faults list -m", ("cluster",)),
     "kubernetes-tools": packages("kubernetes"),
-    "linters": packages("lint"),
+    "clang-tidy": packages("tidy"),
     "s3fs": packages("buckets"),
     "suites": packages("conformance"),
     "npm": Need("npm", "command -v npm", () if shutil.which("npm") else ("npm",)),
@@ -91,13 +96,10 @@ NEEDS = {
     "etcd": Need(
         "etcd's server", fetch=() if Path("/usr/bin/etcd").exists() else unpacked("unpack-etcd", "etcd").fetch
     ),
-    "torch": Need("PyTorch", groups=("torch",), fetch=("deploy/torch-python",), variables=find_torch),
-    "current-torch": Need(
-        "`deploy/torch-python --current`",
-        "test -f build/current-torch/installed",
-        fetch=("deploy/torch-python", "--current"),
-        variables=install_plug_in,
-    ),
+    "torch": Need("the system's PyTorch", groups=("torch",), variables=find_torch),
+    "plug-in": plug_in("build/venv"),
+    "plug-in-for-agents": plug_in("build/venv", runs_pytest=False),  # The tests themselves need Debian's modules.
+    "oldest-plug-in": plug_in("build/oldest-venv", "--oldest"),
     "last-release": Need(
         "`tests/released/build-last-release`",
         f'test -x "${{RALLYPOINT_RELEASED_BINARY:-{RELEASED_BINARY.relative_to(TOP)}}}"',
@@ -109,6 +111,8 @@ NEEDS = {
     "static-binary": Need("a static server", variables=find_static_binary),
 }
 if IS_CONDA:
-    NEEDS |= {name: NEEDS["debian"] for name, need in NEEDS.items() if need.groups or need.fetch}
+    NEEDS |= {
+        name: NEEDS["debian"] for name, need in NEEDS.items() if (need.groups or need.fetch) and "plug-in" not in name
+    }
     # The environment has PyTorch and etcd. The tests of a missing shell skip themselves.
     NEEDS |= {name: Need(name) for name in ("torch", "etcd", "shells")}

@@ -14,7 +14,8 @@ from typing import Any
 
 from cluster import find_binary, wait_for
 from processes import Process
-from training import PYTHON, command_line, finds_plug_ins, python_environment
+from shared_torch import start_agent
+from training import TORCHRUN, command_line, python_environment
 
 # It adds a line to the file `starts`, and runs the code that appears in the file PID.code. It imports no torch.
 WORKER = """
@@ -42,7 +43,7 @@ class LanJob:
     def __init__(self, folder: pathlib.Path, hosts: str = "abc") -> None:
         self.folder = folder
         self.agents: dict[str, Process] = {}
-        self.launcher = [PYTHON, "-m", "torch.distributed.run" if finds_plug_ins() else "rallypoint.torchrun"]
+        self.launcher = [TORCHRUN]
         self.environment = {**python_environment(), "RALLYPOINT_BINARY": find_binary(), "LOGLEVEL": "WARNING"}
         self._holders: dict[str, Process] = {}
         self._seen_starts = 0
@@ -94,13 +95,7 @@ class LanJob:
                 *script,
             ]
             with open(self.folder / f"{name}.log", "ab") as log:
-                self.agents[name] = Process(
-                    [*self.on(name[0]), *command],
-                    stdout=log,
-                    stderr=log,
-                    env=self.environment | own,
-                    start_new_session=True,
-                )
+                self.agents[name] = start_agent(command, self.environment | own, log, self._holders[name[0]].pid)
 
     def output(self, name: str = "*") -> str:
         return "".join(path.read_text(errors="replace") for path in sorted(self.folder.glob(f"{name}.log")))

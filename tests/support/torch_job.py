@@ -63,9 +63,8 @@ class Job:
     def start_agent(self, endpoint=None):
         number = len(self.agents)
         # -r, -t and --log_dir: Debian's torch 1.13 on Python 3.11 fails on the defaults of these options.
-        # Our backend: its own main, which registers it; torch finds it by itself only from 2.5 on.
         own = self.backend == "rallypoint"
-        command = [PYTHON, "-m", "rallypoint.torchrun" if own else "torch.distributed.run", f"--nnodes={self.nodes}", "--nproc_per_node=1",
+        command = [PYTHON, "-m", "torch.distributed.run", f"--nnodes={self.nodes}", "--nproc_per_node=1",
                    f"--rdzv_backend={self.backend}", f"--rdzv_endpoint={endpoint or self.endpoint}",
                    f"--rdzv_id={self.run_id}", "-r", "1", "-t", "1", "--log_dir", str(self.directory / f"agent{number}"),
                    *([f"--rdzv_conf={self.configuration}"] if self.configuration else []), *self.launcher,

@@ -1,7 +1,7 @@
 """Runs of client/python/examples/elastic_training.py under torchrun with our backend, whose agents are processes of their own.
 
-RALLYPOINT_TORCH_PYTHON: an interpreter that has torch (Debian's 1.13 otherwise). The package is the one in its site-packages, if
-there is one, else the source with the library that was built beside the binary.
+RALLYPOINT_TORCH_PYTHON: an interpreter that has torchrun and the package (deploy/plug-in-env). Without it, this interpreter
+must be one. Agents then take the package from the source, so that a test by hand sees each change.
 """
 import contextlib
 import functools
@@ -10,14 +10,13 @@ import pathlib
 import re
 import signal
 import subprocess
-import sys
 import time
 
 from cluster import WaitTimeout, wait_for
-from processes import Process
-from torch_job import PACKAGE, package_environment
+from shared_torch import start_agent
+from torch_job import PACKAGE, PYTHON, package_environment
 
-PYTHON = os.environ.get("RALLYPOINT_TORCH_PYTHON", sys.executable)
+TORCHRUN = str(pathlib.Path(PYTHON).with_name("torchrun"))
 EXAMPLE = PACKAGE / "examples" / "elastic_training.py"
 
 
@@ -26,18 +25,9 @@ def python_environment():
     """Of a process that imports the package."""
     # Unbuffered: torch's agent passes on what its workers print, and the tests wait for that.
     environment = {**os.environ, "OMP_NUM_THREADS": "1", "LOGLEVEL": "INFO", "PYTHONUNBUFFERED": "1"}
-    found = subprocess.run([PYTHON, "-I", "-c", "import rallypoint"], capture_output=True, check=False)
-    if found.returncode != 0:
+    if "RALLYPOINT_TORCH_PYTHON" not in os.environ:
         environment.update(package_environment())
     return environment
-
-
-@functools.cache
-def finds_plug_ins():
-    """torch 2.5 and later look for entry points, if the package is installed there."""
-    code = ("import torch, importlib.metadata as m; old = tuple(map(int, torch.__version__.split('.')[:2])) < (2, 5);"
-            "print(not old and any(e.name == 'rallypoint' for e in m.entry_points(group='torchrun.handlers')))")
-    return subprocess.run([PYTHON, "-I", "-c", code], capture_output=True, text=True, check=False).stdout.strip() == "True"
 
 
 class Training:
@@ -48,7 +38,7 @@ class Training:
         self.script = script or [str(EXAMPLE), "--steps", str(steps), "--pause", str(pause), "--checkpoint", str(self.directory / "checkpoint.pt")]
         self.agents, self.names = {}, 0
         self.environment = python_environment()
-        self.main = "torch.distributed.run" if finds_plug_ins() else "rallypoint.torchrun"
+        self.torchrun = [TORCHRUN]
 
     def start_agent(self, name=None, named=True, **environment):
         """named: it tells the cluster this name; else it is only ours for it."""
@@ -60,11 +50,10 @@ class Training:
     def start_torchrun(self, name, options, environment, host=()):
         """`options` choose the rendezvous. `host` is the beginning of a command that runs on another host."""
         self.names += 1
-        command = [*host, PYTHON, "-m", self.main, f"--nnodes={self.nodes}", "--nproc_per_node=1", *options, "--max_restarts=50", "--monitor_interval=1",
+        command = [*host, *self.torchrun, f"--nnodes={self.nodes}", "--nproc_per_node=1", *options, "--max_restarts=50", "--monitor_interval=1",
                    "-t", "1", "--log_dir", str(self.directory / f"workers_{name}_{self.names}"), *self.launcher, *self.script]
         with open(self.directory / f"agent_{name}.log", "ab") as log:
-            self.agents[name] = Process(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
-                                        env={**self.environment, **environment})
+            self.agents[name] = start_agent(command, {**self.environment, **environment}, log)
         return name
 
     def kill_agent(self, name):

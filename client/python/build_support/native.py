@@ -22,7 +22,7 @@ _SERVER, _LIBRARY = "rallypoint", "librallypoint_c.so"
 _SDIST_FOLDER = "cpp"
 _SOURCE_FOLDERS = ("client", "raft", "rendezvous", "server", "storage", "deploy/conda")
 _SOURCE_FILES = ("CMakeLists.txt", "CMakePresets.json", "LICENSE")
-_SOURCE_FILES_OF_DEPLOY = ("deploy/conda-env", "deploy/install-packages", "deploy/packages.txt")
+_SOURCE_FILES_OF_DEPLOY = ("deploy/conda-env", "deploy/packages.txt", "deploy/toolchain")
 _C_LIBRARY = ("libc.", "libm.so", "libpthread.so", "libdl.so", "librt.so", "libresolv.so", "libutil.so", "ld-")
 # The package loads these only if the system's own are missing or too old, so they do not count for the wheel's tag.
 _CPP_RUNTIME = ("libstdc++.so", "libgcc_s.so")
@@ -79,56 +79,24 @@ def copy_sources(sdist: Path) -> None:
         shutil.copy2(root / name, copy / name)
 
 
-def _configure(root: Path, cmake: list[str], preset: str) -> str:
-    """Returns why this CMake cannot build, or an empty text if it can."""
-    configured = subprocess.run([*cmake, "--preset", preset], cwd=root, stderr=subprocess.PIPE, text=True, check=False)
-    if configured.returncode == 0:
-        return ""
-    print(configured.stderr, file=sys.stderr)
-    message = " ".join(configured.stderr.partition("CMake Error")[2].split())
-    if 'Unrecognized "version"' in message or "or higher is required" in message:
-        return "it needs CMake 4.4 or later"
-    if "needs GCC 16" in message:
-        return "it needs GCC 16 or later"
-    if "CMakeCache.txt directory" in message:
-        _fail(f"{root}/build/{preset} was made in another place; remove that folder")
-    missing = re.search(r'(?:Could NOT find|following (?:names|files):|provided by) "?([\w./+-]+)', message)
-    return f"CMake found no usable {missing[1]}" if missing else "CMake failed"
-
-
-def _choose_toolchain(root: Path) -> tuple[list[str], str]:
-    """Configures a build, with the system's tools if they suffice. Returns the command for CMake, and the preset."""
-    wanted = os.environ.get("RALLYPOINT_TOOLCHAIN", "")
-    if wanted not in ("", "system", "conda"):
-        _fail(f"RALLYPOINT_TOOLCHAIN is '{wanted}'; set it to system or conda, or unset it")
-    if wanted == "conda":
-        obstacle = "RALLYPOINT_TOOLCHAIN is conda"
-    elif "RALLY_CONDA_BUILD" in os.environ:
-        obstacle = "pip runs under deploy/conda-env"
-    else:
-        programs = ["cmake", "ninja", "protoc", *([] if os.environ.get("CXX") else ["c++"])]
-        obstacle = _name_missing_programs(*programs) or _configure(root, ["cmake"], "release")
-    if not obstacle:
-        return ["cmake"], "release"
-    if wanted == "system":
-        _fail(f"{obstacle}; {_ADVICE}")
-    _announce(
-        f"rallypoint is built with a compiler and libraries from conda-forge, because {obstacle}.\n"
-        "The first build downloads 0.3 GB, and takes about 15 minutes on 2 cores. 'pip install -v' shows its progress."
-    )
-    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{Path(sys.executable).parent}"  # It may need a Python.
-    conda_env = str(root / "deploy" / "conda-env")
-    if subprocess.call([conda_env, "true"]) != 0:
-        _fail(f"{obstacle}, and the environment from conda-forge failed as shown above")
-    if obstacle := _configure(root, [conda_env, "cmake"], "conda"):
-        _fail(f"{obstacle} in the environment from conda-forge; remove {root}/build/conda, and try again")
-    return [conda_env, "cmake"], "conda"
-
-
 def _compile() -> Path:
     root = _find_sources()
-    cmake, preset = _choose_toolchain(root)
+    answer = subprocess.run([root / "deploy/toolchain", "--as-is"], stdout=subprocess.PIPE, text=True, check=False)
+    if answer.returncode != 0:
+        _fail("deploy/toolchain failed as shown above")
+    cmake, preset = ["cmake"], "release"
+    if answer.stdout.strip() == "conda":
+        _announce(
+            "rallypoint is built with a compiler and libraries from conda-forge. The first build downloads 0.3 GB,\n"
+            "and takes about 15 minutes on 2 cores. 'pip install -v' shows the reason and the progress."
+        )
+        os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:{Path(sys.executable).parent}"  # It needs a Python.
+        cmake, preset = [str(root / "deploy/conda-env"), "cmake"], "conda"
+    elif missing := _name_missing_programs("cmake"):
+        _fail(f"{missing}; {_ADVICE}")
     build = root / "build" / preset
+    if subprocess.call([*cmake, "--preset", preset], cwd=root) != 0:
+        _fail(f"{build} could not be configured, as shown above; {_ADVICE}")
     if subprocess.call([*cmake, "--build", str(build), "--target", "rallypoint", "rallypoint_c"]) != 0:
         _fail(f"the compiler, which needs 3 GB of memory, failed as shown above; {_ADVICE}")
     return build

@@ -56,7 +56,7 @@ def diagnosis_of(nodes: Nodes) -> dict[str, Any]:
     return answer.get("diagnosis") or {}
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_hangs_are_shown_and_only_the_limit_of_the_user_ends_one(start: Start) -> None:  # noqa: F811
     nodes = start("2", "ab", conf="suspect_after=1")
     names = nodes.by_rank()

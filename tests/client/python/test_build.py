@@ -22,7 +22,14 @@ def call_backend(hook: str, source: Path, output: Path, **variables: str) -> sub
 def read_refusal(source: Path, hook: str = "build_wheel", **variables: str) -> str:
     result = call_backend(hook, source, source / "dist", **variables)
     assert result.returncode != 0 and "Traceback" not in result.stderr, result.stderr
-    return result.stderr.splitlines()[-1]
+    assert result.stderr.splitlines()[-1].startswith("error: rallypoint cannot be built"), result.stderr
+    return result.stderr
+
+
+def path_without_tools(folder: Path) -> str:
+    for name in ("bash", "dirname"):
+        (folder / name).symlink_to(shutil.which(name))
+    return str(folder)
 
 
 @pytest.fixture
@@ -52,21 +59,21 @@ def test_sdist_has_every_input_of_the_build(sdist: Path) -> None:
 
 @pytest.mark.parametrize("hook", ["build_wheel", "build_editable"])
 def test_missing_tools_are_named(sdist: Path, hook: str) -> None:
-    assert "PATH has no cmake, ninja, protoc, c++;" in read_refusal(sdist, hook, PATH=str(sdist))
+    assert "PATH has no cmake;" in read_refusal(sdist, hook, PATH=path_without_tools(sdist))
 
 
 def test_missing_library_is_named(sdist: Path) -> None:
     lists = sdist / "cpp" / "server" / "libraries.cmake"
     lists.write_text(lists.read_text().replace("rally_rocksdb rocksdb", "rally_rocksdb absent"))
-    assert "no usable libabsent.a;" in read_refusal(sdist)
+    assert "libabsent.a" in read_refusal(sdist)
 
 
 def test_a_missing_library_leads_to_conda_forge(sdist: Path) -> None:
-    (sdist / "cpp" / "server" / "libraries.cmake").write_text("find_library(absent NAMES absent REQUIRED)")
+    (sdist / "cpp" / "server" / "libraries.cmake").write_text("find_library(path_of_absent NAMES absent REQUIRED)")
     (sdist / "micromamba").write_text(f'#!/bin/sh\necho "$@" >{sdist}/asked\nexit 1\n')
     (sdist / "micromamba").chmod(0o755)
     refusal = read_refusal(sdist, RALLYPOINT_TOOLCHAIN="", PATH=f"{sdist}:{os.environ['PATH']}")
-    assert "no usable absent, and the environment from conda-forge failed" in refusal
+    assert "path_of_absent" in refusal and "could not be fetched" in refusal
     assert "rocksdb=" in (sdist / "asked").read_text()
 
 
@@ -74,13 +81,13 @@ def test_build_folder_of_a_moved_checkout_is_named(sdist: Path) -> None:
     cache = sdist / "cpp" / "build" / "release" / "CMakeCache.txt"
     cache.parent.mkdir(parents=True)
     cache.write_text(f"CMAKE_CACHEFILE_DIR:INTERNAL={sdist}/old/build\nCMAKE_HOME_DIRECTORY:INTERNAL={sdist}/old\n")
-    assert "remove that folder" in read_refusal(sdist)
+    assert f"{cache.parent} could not be configured" in read_refusal(sdist)
 
 
 def test_the_copy_of_an_old_pip_finds_its_own_checkout_and_no_other(tmp_path: Path) -> None:
     copy = tmp_path / "copy"
     shutil.copytree(REPOSITORY / "client/python", copy, ignore=shutil.ignore_patterns("build", "_lib", "*.egg-info"))
-    variables = {"PWD": str(REPOSITORY / "client"), "PATH": str(tmp_path)}
+    variables = {"PWD": str(REPOSITORY / "client"), "PATH": path_without_tools(tmp_path)}
     assert "PATH has no cmake" in read_refusal(copy, **variables)
     (copy / "setup.py").touch()
     assert "C++ sources are missing" in read_refusal(copy, **variables)

@@ -64,7 +64,7 @@ def counted() -> dict[str, Any]:
         ("compiled_step_with_graph_breaks", [0, -1]),
     ],
 )
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.alone  # Each job would run the fixture again.
 def test_ten_steps_with(counted: dict[str, Any], case: str, expected: list[int]) -> None:
     if counted[case] is None:

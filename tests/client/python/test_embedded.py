@@ -73,7 +73,7 @@ def test_an_unknown_key_only_gets_a_warning_because_c10d_accepts_it(caplog: pyte
 
 
 @pytest.mark.sample
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_a_job_needs_neither_a_cluster_nor_an_id(tmp_path: pathlib.Path) -> None:
     launcher = ["--rdzv_backend=rallypoint-embedded", "--nproc_per_node=2"]
     job = Training(tmp_path, "1", "", "none", steps=30, conf=f"member_dir={tmp_path}", launcher=launcher)

@@ -1,4 +1,4 @@
-"""The plug-in's handler by torch's contract for one (contracts differ by version; this runs under any: 1.13 and 2.x)."""
+"""The plug-in's handler by torch's contract for one, which differs by version."""
 import os
 import subprocess
 import threading
@@ -11,11 +11,10 @@ import rallypoint
 from cluster import wait_for
 from rallypoint import torchrun
 from rendezvous_handlers import NEW, handler_of, joined  # noqa: F401 (fixture)
-from training import PYTHON, finds_plug_ins
+from training import PYTHON
 
 
-@pytest.mark.skipif(not finds_plug_ins(), reason="torch 2.5 or newer with the package installed in its environment: RALLYPOINT_TORCH_PYTHON")
-@pytest.mark.current_torch
+@pytest.mark.sample
 def test_torch_finds_it_by_its_entry_point():
     """What PyTorch's own test of out-of-tree plug-ins asks of one, in a process that has not touched the package."""
     code = ("import torch.distributed.elastic.rendezvous as r; r._register_out_of_tree_handlers();"

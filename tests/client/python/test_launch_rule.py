@@ -110,7 +110,7 @@ def test_the_hash_is_salted_slow_and_short() -> None:
     assert command_hash(b"pin=1234", b"salt") == "a8803e2e" != command_hash(b"pin=1234", b"other")
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.parametrize(
     ("option", "words"),
     [

@@ -115,7 +115,7 @@ def wait_until_frozen(nodes: Nodes, name: str) -> None:
     wait_for(f"the worker of {name} is frozen", lambda: is_frozen(nodes.worker(name)["pid"]), 60)
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_a_job_forms_groups_and_finishes_without_its_cluster(member: Node, start: Start) -> None:
     port = free_ports(1)[0]
     nodes = start(*[f"{PEERS},master_port={port}"] * 2)

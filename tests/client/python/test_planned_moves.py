@@ -60,7 +60,7 @@ def seated_node(job: MovingJob, round_number: int, rank: int) -> str:
     return str(next(event["node"] for event in job.events("start", round_number) if event["rank"] == rank))
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.sample
 def test_a_save_a_drain_and_a_signal_lose_no_step(start: Start) -> None:
     job = start("2", "abc", workers=2)
@@ -86,7 +86,7 @@ def test_a_save_a_drain_and_a_signal_lose_no_step(start: Start) -> None:
     assert not job.events("signal"), "no handler runs in a worker that has saved"
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.parametrize(("names", "style"), [("ab", "saved"), ("b", "next"), ("b", "exit")])
 def test_a_signal_to_every_process_of_a_node_loses_no_step(start: Start, names: str, style: str) -> None:
     job = start("2", "ab", style=style)

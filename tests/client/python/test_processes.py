@@ -51,7 +51,8 @@ def test_a_child_that_exits_releases_nothing_of_its_parent(shared: Client) -> No
                     sys.exit(lease.lost)
                 print(os.waitpid(pid, 0)[1], len(client.range("fork/", prefix=True)), os.path.isdir(server._own_dir))
     """
-    assert run_program(code, shared.endpoints) == "0 3 True\n"
+    # Python itself warns of each fork in a process with threads.
+    assert run_program(code, shared.endpoints, PYTHONWARNINGS="ignore:This process") == "0 3 True\n"
 
 
 def test_ctrl_c_ends_calls_while_the_cluster_is_away(nobody: list[str]) -> None:

@@ -14,7 +14,7 @@ from training import command_line
 from warm_interpreters import waiting_interpreter
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_waiting_interpreters_become_workers_and_end_with_their_agent(start: Start) -> None:
     nodes = start("1", "", conf="warm_imports=colorsys", restarts=1)
     nodes.launcher.append("--monitor_interval=600")  # The end of the round must end this pause.
@@ -44,7 +44,9 @@ def test_the_workers_of_a_stopped_agent_run_only_while_it_has_its_seat(start: St
     pid, agent = nodes.worker("a")["pid"], nodes.agents["a"]
     nodes.worker("b")
     wait_for(
-        "the guard runs", lambda: any(b"_agent/processes.py" in command_line(each) for each in descendants(agent.pid)), 60
+        "the guard runs",
+        lambda: any(b"_agent/processes.py" in command_line(each) for each in descendants(agent.pid)),
+        60,
     )
 
     def stop_agent() -> None:

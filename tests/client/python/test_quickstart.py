@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from cluster import REPOSITORY, find_binary, find_c_library, free_ports
+from cluster import REPOSITORY, find_binary, free_ports
 from training import PYTHON
 
 PORT_SPAN = 22  # The members take P, P+10 and P+20, and the ports above these.
@@ -42,9 +42,10 @@ def folder(tmp_path: pathlib.Path) -> Iterator[pathlib.Path]:
 
 def test_the_plug_in_leads_and_the_stop_script_ends_the_kept_cluster(folder: pathlib.Path) -> None:
     binary = shutil.copy(find_binary(), folder / "my rallypoint")
-    variables = {"RALLYPOINT_BINARY": str(binary), "RALLYPOINT_C_LIBRARY": find_c_library()}
     other_cluster = dict.fromkeys(("ETCDCTL_CACERT", "RALLYPOINT_CACERT"), "missing.crt")
-    printed = run_quickstart(folder, "--keep", RALLYPOINT_LOG_FORMAT="json", **variables, **other_cluster)
+    printed = run_quickstart(
+        folder, "--keep", RALLYPOINT_LOG_FORMAT="json", RALLYPOINT_BINARY=str(binary), **other_cluster
+    )
     assert "--rdzv_backend=rallypoint " in printed and "etcd-v2" not in printed
     assert re.search(r"verdict .*: rank 1 .* in load_batch", printed)
     put = re.findall(r"(?m)^ +(.* put greeting hello)$", printed)[0]
@@ -58,9 +59,7 @@ def test_the_plug_in_leads_and_the_stop_script_ends_the_kept_cluster(folder: pat
 
 @pytest.mark.variant
 def test_a_binary_without_the_library_trains_with_pytorchs_backend(tmp_path: pathlib.Path) -> None:
-    if subprocess.run([PYTHON, "-I", "-c", "import rallypoint"], capture_output=True, check=False).returncode == 0:
-        pytest.skip("this Python has the package rallypoint")
     binary = shutil.copy(find_binary(), tmp_path)
-    printed = run_quickstart(tmp_path, RALLYPOINT_BINARY=str(binary), RALLYPOINT_C_LIBRARY="", PYTHONPATH="")
+    printed = run_quickstart(tmp_path, RALLYPOINT_BINARY=str(binary), RALLYPOINT_TORCH_PYTHON="", PYTHONPATH="")
     assert "--rdzv_backend=etcd-v2 " in printed and "left out: verdicts need the plug-in" in printed
     assert not list(tmp_path.glob("rallypoint-quickstart.*"))

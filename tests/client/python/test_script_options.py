@@ -7,11 +7,10 @@ own, even behind the name of the script.
 import re
 import subprocess
 
+import pytest
 from cluster import REPOSITORY
 from torch_job import PACKAGE, PYTHON, TRAIN
 
-#: PyTorch 2 has these, and Debian's 1.13 lacks them. With them, the test guards both in a run with either.
-NEWER_OPTIONS = ["--log-dir", "--logs-specs", "--log-line-prefix-template", "--local-addr", "--local-ranks-filter"]
 PRINT_OPTIONS = "from torch.distributed.run import get_args_parser as get; print(*get()._option_string_actions)"
 
 
@@ -28,8 +27,9 @@ def options_for_scripts() -> set[str]:
     return found
 
 
+@pytest.mark.main
 def test_no_option_of_a_script_abbreviates_one_of_torchrun() -> None:
-    theirs = [*subprocess.check_output([PYTHON, "-c", PRINT_OPTIONS], text=True).split(), *NEWER_OPTIONS]
+    theirs = subprocess.check_output([PYTHON, "-c", PRINT_OPTIONS], text=True).split()
     ours = options_for_scripts()
     assert {"--steps", "--checkpoint"} <= ours and "--nnodes" in theirs
     assert not {(one, other) for one in ours for other in theirs if other.startswith(one) and other != one}

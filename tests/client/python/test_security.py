@@ -1,7 +1,6 @@
 """The package and the plug-in on a member with TLS and users. RALLYPOINT_TORCH_PYTHON chooses the PyTorch."""
 
 import asyncio
-import os
 import pathlib
 import pickle
 import secrets
@@ -15,7 +14,7 @@ from cluster import Cluster, find_binary, wait_for
 from programs import manual_code, output_of, run_program
 from rallypoint import Client, EtcdClientCredentials, Tls, aio
 from rallypoint.keys import key_range
-from training import PYTHON, Training, python_environment
+from training import PYTHON, TORCHRUN, Training, python_environment
 
 PASSWORD = "pässword, with: = signs"
 ALICE = EtcdClientCredentials(username="alice", password=PASSWORD)
@@ -65,9 +64,8 @@ class Secured:
 
     def torchrun(self, run: str, conf: str, worker: str, *options: str, **variables: str) -> str:
         command = [
-            PYTHON,
-            "-m",
-            "rallypoint.torchrun",
+            TORCHRUN,
+            "--rdzv_backend=rallypoint",
             f"--rdzv_endpoint={self.endpoint}",
             f"--rdzv_id={run}",
             *options,
@@ -183,9 +181,8 @@ def test_the_etcd_backends_of_pytorch_log_in_by_certificate(secured: Secured, ba
     secured.torchrun(backend, conf, "pass", f"--rdzv_backend={backend}")
 
 
-@pytest.mark.skipif("RALLYPOINT_TORCH_PYTHON" not in os.environ, reason="needs PyTorch 2.16: RALLYPOINT_TORCH_PYTHON")
 @pytest.mark.parametrize("mode", ["PSK", "PSK_FILE", "CERT"])
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_the_store_follows_the_tls_variables_of_pytorch(secured: Secured, tmp_path: pathlib.Path, mode: str) -> None:
     output = output_of([PYTHON, "-c", "import importlib.metadata as m; print(m.version('torch'))"])
     if tuple(map(int, output.split(".")[:2])) < (2, 16):

@@ -11,7 +11,7 @@ from training import Training
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("backend", [pytest.param("gloo", marks=pytest.mark.current_torch), "nccl_like"])
+@pytest.mark.parametrize("backend", [pytest.param("gloo", marks=pytest.mark.main), "nccl_like"])
 def test_the_slow_node_is_named_and_trains_on(
     make_cluster: Callable[..., Cluster], tmp_path: pathlib.Path, backend: str
 ) -> None:

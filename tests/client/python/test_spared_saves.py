@@ -38,7 +38,7 @@ def fail_during_save(nodes: Nodes) -> int:
     return nodes.worker("a")["pid"]
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_the_next_round_waits_for_a_save_beyond_all_timeouts(start: Start) -> None:
     nodes = start("1:3", "abc", restarts=1)
     fail_during_save(nodes)
@@ -100,7 +100,7 @@ def test_a_spared_save_outlasts_a_freeze_before_its_round_is_over(start: Start, 
     nodes.worker("a", 2)
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_the_next_round_waits_for_a_script_that_outlives_its_shell(start: Start) -> None:
     nodes = start("2", "", conf="diagnosis=on", restarts=1)
     nodes.launcher = [*nodes.launcher, "--no_python"]
@@ -166,7 +166,7 @@ def test_ctrl_c_ends_the_wait_for_a_save(start: Start) -> None:
     assert nodes.agents["a"].wait(60) == 1 and not command_line(pid)
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_a_cancelled_job_ends_its_saves_and_prints_no_traceback(start: Start) -> None:
     nodes = start("2", "ab")
     nodes.execute("a", BEGIN_SAVE)

@@ -21,7 +21,7 @@ sys.exit(1)
 """
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_a_lost_machine_costs_the_survivors_no_restart(start: Start) -> None:
     nodes = start("1:3", "abc")
     lost, *survivors = nodes.by_rank()
@@ -62,7 +62,7 @@ def test_rounds_without_a_step_end_the_job_before_its_restarts_are_used_up(start
     assert f"job train has failed: {end.cause}" in nodes.output()
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_frozen_workers_continue_when_the_cluster_is_back_and_die_with_their_agent(
     start: Start, cluster: Cluster
 ) -> None:
@@ -119,7 +119,7 @@ def test_a_finished_node_serves_the_store_and_may_die(start: Start, client: rall
     assert nodes.job.state == "SUCCEEDED" and "nothing ran here" in nodes.output()
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_sigterm_to_the_group_allows_a_last_checkpoint_and_costs_the_others_nothing(start: Start) -> None:
     nodes = start("1:2", "ab", conf="reconnect_timeout=120")
     nodes.execute("a", "signal.signal(signal.SIGTERM, lambda *_: None)")

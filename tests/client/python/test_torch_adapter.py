@@ -19,24 +19,23 @@ def get_renamed_code(loader, module):
         return get_code(loader, module)
     return compile(re.sub(rf"\b{os.environ['RENAMED']}\b", r"\g<0>_new", loader.get_source(module)), loader.path, "exec")
 importlib.machinery.SourceFileLoader.get_code = get_renamed_code
-import rallypoint.torchrun
-rallypoint.torchrun.main()
+from torch.distributed.run import main
+main()
 """
 
 
 def start_renamed(start: Start, name: str, conf: str = "") -> Nodes:
     nodes = start("1", "", conf, restarts=1)
     (nodes.directory / "renaming_launcher.py").write_text(LAUNCHER)
-    nodes.main = "renaming_launcher"
-    path = os.pathsep.join(filter(None, [str(nodes.directory), nodes.environment.get("PYTHONPATH")]))
-    nodes.start_agent("a", RENAMED=name, PYTHONPATH=path)
+    nodes.torchrun = [sys.executable, nodes.directory / "renaming_launcher.py"]
+    nodes.start_agent("a", RENAMED=name)
     return nodes
 
 
 @pytest.mark.parametrize(
     ("name", "conf"),
     [
-        pytest.param("no_such_name", "warm_restarts=true", marks=pytest.mark.current_torch),
+        pytest.param("no_such_name", "warm_restarts=true", marks=pytest.mark.main),
         ("_monitor_workers", ""),
         ("SignalException", ""),
         *[

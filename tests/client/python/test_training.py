@@ -10,7 +10,7 @@ from cluster import wait_for
 from training_fixtures import SAME, train, undisturbed  # noqa: F401 (fixture)
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.sample
 def test_two_nodes_train_and_the_job_succeeds(train, undisturbed, cluster, figure):
     training = train("2", pause=0)
@@ -50,7 +50,7 @@ def test_a_cluster_that_was_away_costs_no_restart(train, undisturbed, cluster, c
     assert training.worlds() == [4] and "its workers continue" in training.output()
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_a_killed_agent_a_killed_worker_and_a_killed_leader_cost_no_step(train, undisturbed, cluster, client, figure):
     training = train("1:3", pause=0.15, conf="last_call_timeout=2")
     for _ in range(3):
@@ -89,7 +89,7 @@ def test_an_agent_that_is_told_to_stop_leaves_and_the_others_go_on(train, undist
     assert training.finish(90) == pytest.approx(undisturbed, **SAME)
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 @pytest.mark.sample
 def test_a_script_that_fails_ends_the_job_for_all_with_its_cause(train, client, tmp_path):
     script = tmp_path / "fails.py"
@@ -120,7 +120,7 @@ def test_a_failure_ends_the_job_though_another_node_hangs(train, client, tmp_pat
     figure(f"all agents have ended {time.monotonic() - began:.1f} s after a failure beside a hanging node")
 
 
-@pytest.mark.current_torch
+@pytest.mark.main
 def test_a_spare_ends_well_with_the_job_that_did_without_it(train, undisturbed, client):
     training = train("2", pause=0.05)
     for _ in range(3):

@@ -13,9 +13,9 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from cluster import REPOSITORY, WaitTimeout, find_binary, free_ports, wait_for
+from cluster import REPOSITORY, WaitTimeout, free_ports, wait_for
 from processes import Process
-from training import PYTHON, python_environment
+from training import TORCHRUN, python_environment
 
 PAGE = REPOSITORY / "docs" / "tutorial.md"
 BLOCK_SECONDS = 120
@@ -56,21 +56,16 @@ def matches(shown: str, printed: str) -> bool:
 
 
 class Shell:
-    """The reader's terminal. It starts in a folder that looks like the repository, with both commands in PATH."""
+    """The reader's terminal. It starts in a folder that looks like the repository, with the package's commands in PATH."""
 
     def __init__(self, folder: pathlib.Path) -> None:
         self.folder, self.temporary = folder, folder / "tmp"
         self.temporary.mkdir()
         (folder / "client").symlink_to(REPOSITORY / "client")
-        (folder / "bin").mkdir()
-        (folder / "bin" / "rallypoint").symlink_to(find_binary())
-        launcher = folder / "bin" / "rallypoint-torchrun"
-        launcher.write_text(f'#!/bin/sh\nexec {shlex.quote(PYTHON)} -m rallypoint.torchrun "$@"\n')
-        launcher.chmod(0o755)
         self.endpoint, peer = (f"127.0.0.1:{port}" for port in free_ports(2))
         environment = {
             **python_environment(),
-            "PATH": f"{folder / 'bin'}:{os.environ['PATH']}",
+            "PATH": f"{os.path.dirname(TORCHRUN)}:{os.environ['PATH']}",
             "LOGLEVEL": "WARNING",
             "TMPDIR": str(self.temporary),
             "RALLYPOINT_ENDPOINTS": self.endpoint,
@@ -118,6 +113,7 @@ def shell(tmp_path: pathlib.Path) -> Iterator[Shell]:
     made.process.kill_group()  # The agents' guards end workers that have a session of their own.
 
 
+@pytest.mark.main
 def test_the_commands_print_what_the_page_shows(shell: Shell) -> None:
     transcript = ""
     for commands, shown in steps_of(PAGE.read_text().replace("127.0.0.1:2379", shell.endpoint)):

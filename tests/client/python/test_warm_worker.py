@@ -4,7 +4,6 @@ import gzip
 import os
 import pathlib
 import signal
-import site
 import subprocess
 import sys
 import sysconfig
@@ -294,10 +293,10 @@ START_UP = "sitecustomize, usercustomize or a .pth file"
     ],
 )
 def test_start_up_code_sees_what_it_sees_in_a_cold_worker(
-    prepare: Prepare, file: str, code: str, reason: str | None
+    prepare: Prepare, monkeypatch: pytest.MonkeyPatch, file: str, code: str, reason: str | None
 ) -> None:
-    if not site.ENABLE_USER_SITE and file != "sitecustomize.py":
-        pytest.skip("this Python has no user site")
+    monkeypatch.setattr(sys, "executable", sys._base_executable)  # A virtual environment has no user site.
+    monkeypatch.delenv("PYTHONNOUSERSITE", raising=False)
     os.environ["PYTHONUSERBASE"] = os.path.abspath("user")
     folder = sysconfig.get_path("purelib", "posix_user", {"userbase": os.path.abspath("user")})
     write_files({file if file == "sitecustomize.py" else f"{folder}/{file}": f"import os, sys; {code}\n"})

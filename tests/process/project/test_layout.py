@@ -83,5 +83,5 @@ def test_plain_pytest_needs_only_the_packages_that_the_manual_names() -> None:
     command = [sys.executable, "-c", program, "--collect-only", "-q", "-p", "no:cacheprovider"]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-4000:] + done.stderr
-    for folder in ("client/python", "released", *(f"process/{subject}" for subject in SUBJECTS)):
+    for folder in ("client/cpp", "released", *(f"process/{subject}" for subject in SUBJECTS)):
         assert f"tests/{folder}/test_" in done.stdout

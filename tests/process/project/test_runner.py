@@ -55,15 +55,15 @@ def test_a_missing_need_skips_the_check_and_fails_in_ci(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "reason", "status"),
     [
-        ("clients-variants", "this PyTorch lacks the feature", 0),
-        ("clients-variants", "another reason", 1),
-        ("current-torch-main", "this PyTorch lacks the feature", 1),
+        ("clients", "RALLYPOINT_TORCH_PYTHON has no torchft", 0),
+        ("clients", "another reason", 1),
+        ("clients-main", "RALLYPOINT_TORCH_PYTHON has no torchft", 1),
     ],
 )
 def test_a_skip_is_permitted_only_in_its_check_and_for_its_reason(
     tmp_path: Path, name: str, reason: str, status: int
 ) -> None:
-    line = f"skipped tests/client/python/test_counted_steps.py::test_ten_steps_with[x]: {reason}"
+    line = f"skipped tests/client/python/test_torchft.py::test_a[x]: {reason}"
     assert check(tmp_path, name, "--", "echo", line, CI="true")[0] == status
 
 
@@ -97,7 +97,7 @@ def test_a_subject_runs_in_the_preset_dev_and_only_if_it_is_named(monkeypatch: p
     table = read_table()
     (subject,) = choose(table, ["process:recovery"])
     assert (subject.name, subject.preset) == ("process-recovery", "dev")
-    for labels in ([], ["ci"], ["all"], ["process"], ["dev"]):
+    for labels in ([], ["gate"], ["ci"], ["all"], ["process"], ["dev"]):
         assert subject not in choose(table, labels)
     assert "\n  process:recovery " in subprocess.check_output([REPOSITORY / "tests/run", "--help"], text=True)
 
@@ -164,34 +164,101 @@ def test_a_check_in_the_background_counts_and_runs_again_only_without_a_result(
     assert (tmp_path / "runs").read_text().split() == ["SCHED_IDLE", "SCHED_OTHER"][:runs]
 
 
-FLAKY_TABLE = f"""{TABLE_HEAD}
+GATE_TABLE = f"""{TABLE_HEAD}
 rally_part(example "" TARGETS simulation)
-rally_check(first default 1 COMMAND cat first.txt)
-rally_check(second ci 1 COMMAND cat second.txt)
-rally_check(third ci 1 COMMAND echo "7 recorded seeds are outdated")
+rally_check(first default 1 COMMAND sh check.sh first)
+rally_check(second gate 1 COMMAND sh check.sh second)
+rally_check(third ci 1 SOURCES third COMMAND sh check.sh third)
+rally_check(fourth ci 1 SOURCES fourth COMMAND sh check.sh fourth)
 """
+STEPS = ["lint", "first", "second", "third", "fourth"]
+
+
+class Gate:
+    """A clone with our gate. Each of its STEPS runs the script `run` in the folder of that name."""
+
+    def __init__(self, folder: Path, cache: Path) -> None:
+        self.folder, self.cache = folder, cache
+        files = {
+            ".ci/run": (REPOSITORY / ".ci/run").read_text(),
+            "tests/run": f'#!/bin/sh\nexec {sys.executable} -u tests/runner/main.py "$@"',
+            "tests/lint": "#!/bin/sh\nsh check.sh lint",
+            "tests/parts.cmake": GATE_TABLE,
+            "check.sh": "echo $1 >>ran; sh $1/run",
+        }
+        create_project(folder, files | {f"{step}/run": "" for step in STEPS})
+        for name in ("run", "lint"):
+            (folder / "tests" / name).chmod(0o755)
+        subprocess.run(["git", "init", "--quiet", folder], check=True)
+
+    def write(self, name: str, text: str) -> None:
+        (self.folder / name).write_text(text)
+
+    def run(self, *arguments: str, **variables: str) -> tuple[int, set[str]]:
+        """Returns the exit status, and the steps that have run."""
+        self.write("ran", "")
+        environment = {"PATH": os.environ["PATH"], "XDG_CACHE_HOME": str(self.cache), **variables}
+        command = ["bash", ".ci/run", *arguments]
+        done = subprocess.run(command, cwd=self.folder, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+        self.lines = done.stdout.splitlines()
+        return done.returncode, set((self.folder / "ran").read_text().split())
+
+
+@pytest.fixture
+def gate(tmp_path: Path) -> Gate:
+    return Gate(tmp_path / "clone", tmp_path / "cache")
+
+
+@pytest.mark.parametrize("step", STEPS[:3])
+def test_the_gate_stops_at_the_first_step_that_fails(gate: Gate, step: str) -> None:
+    gate.write(f"{step}/run", "false")
+    assert gate.run() == (1, set(STEPS[: STEPS.index(step) + 1]))
+    assert gate.lines[-1].endswith(" 1 failed, 0 skipped")
+    assert (gate.folder / "build").exists() == (step != "lint")
+
+
+def test_a_pass_holds_in_each_clone_with_the_same_sources_and_is_not_counted_again(gate: Gate, tmp_path: Path) -> None:
+    assert gate.run() == (0, set(STEPS)) and gate.lines[-1] == "4 passed, 0 failed, 0 skipped"
+    other = Gate(tmp_path / "other", gate.cache)
+    assert other.run() == (0, set(STEPS[:3]))
+    assert other.lines[-2:] == [
+        "   example: not run, because they have passed on the same sources: third fourth",
+        "2 passed, 0 failed, 0 skipped",
+    ]
+    assert other.run("example") == (0, set(STEPS[1:]))
+
+
+@pytest.mark.slow
+def test_a_check_runs_again_after_any_change_that_concerns_it(gate: Gate) -> None:
+    assert gate.run("ci") == (0, {"third", "fourth"})
+    gate.write("third/new", "")
+    assert gate.run("ci") == (0, {"third"})
+    gate.write("third/new", "text")
+    assert gate.run("ci") == (0, {"third"})
+    (gate.folder / "third/new").rename(gate.folder / "third/moved")
+    assert gate.run("ci") == (0, {"third"})
+    gate.write("tests/parts.cmake", GATE_TABLE.replace("sh fourth", "sh fourth --more"))
+    assert gate.run("ci") == (0, {"fourth"})
+    assert gate.run("ci", RALLYPOINT_THREADS="8") == (0, {"third", "fourth"})
+    shutil.rmtree(gate.folder / "third")
+    assert gate.run("ci") == (1, set()), "a source that names no file must be an error"
+
+
+def test_a_failure_is_not_remembered_and_neither_is_a_pass_during_a_change(gate: Gate) -> None:
+    gate.write("third/run", "false")
+    gate.write("fourth/run", "touch fourth/edited")
+    for _ in range(2):
+        assert gate.run("ci") == (1, {"third", "fourth"})
+        (gate.folder / "fourth/edited").unlink()
 
 
 @pytest.mark.parametrize("failures", [0, 40])
-def test_the_last_lines_of_ci_name_each_test_that_failed_and_then_passed(tmp_path: Path, failures: int) -> None:
+def test_the_last_lines_of_ci_name_each_test_that_failed_and_then_passed(gate: Gate, failures: int) -> None:
     """test_harness.py shows that run_tests.py prints such lines."""
-    first, second = "tests/test_a.py::test_a[x y]: too slow", "tests/test_b.py::test_b: too late"
+    first, third = "tests/test_a.py::test_a[x y]: too slow", "tests/test_b.py::test_b: too late"
     failed = "failed  tests/test_c.py::test_c: wrong\n" * failures
-    files = {
-        ".ci/run": (REPOSITORY / ".ci/run").read_text(),
-        "tests/run": f'#!/bin/sh\nexec {sys.executable} -u tests/runner/main.py "$@"',
-        "tests/parts.cmake": FLAKY_TABLE,
-        "first.txt": f"flaky   {first}\n2 passed, 0 failed, 0 skipped, 1 flaky\n",
-        "second.txt": f"{failed}flaky   {second}\n1 passed, {failures} failed, 0 skipped, 1 flaky\n",
-    }
-    create_project(tmp_path, files)
-    (tmp_path / "tests/run").chmod(0o755)
-    environment = {"PATH": os.environ["PATH"]}
-    for arguments, expected in (
-        ([], [f"   first: flaky {first}", f"   second: flaky {second}", f"4 passed, {failures} failed, 0 skipped"]),
-        (["ci"], [f"   second: flaky {second}", f"2 passed, {failures} failed, 0 skipped"]),
-    ):
-        command = ["bash", ".ci/run", *arguments]
-        done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True, check=False)
-        assert done.stdout.splitlines()[-len(expected) :] == expected
-        assert done.returncode == int(failures > 0)
+    gate.write("first/run", f"echo 'flaky   {first}\n2 passed, 0 failed, 0 skipped, 1 flaky'")
+    gate.write("third/run", f"echo '{failed}flaky   {third}\n1 passed, {failures} failed, 0 skipped, 1 flaky'")
+    assert gate.run()[0] == int(failures > 0)
+    expected = [f"   first: flaky {first}", f"   third: flaky {third}", f"5 passed, {failures} failed, 0 skipped"]
+    assert gate.lines[-3:] == expected

@@ -1,7 +1,6 @@
 """The commands of "Secure three members" in the manual work as written, and so do the jobs that continue them."""
 
 import collections
-import importlib.util
 import json
 import os
 import pathlib
@@ -9,17 +8,11 @@ import re
 import subprocess
 
 import pytest
-from cluster import REPOSITORY, free_ports, slowness
+from cluster import REPOSITORY, free_ports
 from processes import Process
-from torch_job import PYTHON, lacks_libuv, package_environment, stock_backend_environment
+from torch_job import lacks_libuv, stock_backend_environment
+from training import TORCHRUN, python_environment
 
-# Debian's PyTorch 1.13 finds no plug-ins, and fails on the defaults of -r and -t.
-TORCHRUN = f"""
-torchrun() {{
-  case $1 in *rallypoint) module=rallypoint.torchrun ;; *) module=torch.distributed.run ;; esac
-  {PYTHON} -m $module -r 1 -t 1 --log_dir torch --monitor_interval 0.1 "$@"
-}}
-"""
 PAGES = ("docs/operations/security.md", "docs/reference/permissions.md")
 LOOPBACK_ADDRESSES = {"0100007F", "00000000000000000000000001000000"}  # as in /proc/net/tcp and tcp6
 TRAIN = """
@@ -42,10 +35,10 @@ def run_guide(binary: str, directory: pathlib.Path, steps: int, client: str) -> 
     script = re.sub(r":23\d\d", lambda port: f":{ports[port[0]]}", "".join(blocks[:steps]))
     script = script.replace("rallypoint --endpoints", f"{client} --endpoints")
     (directory / "rallypoint").symlink_to(binary)
-    environment = dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}", **package_environment())
+    environment = dict(python_environment(), PATH=f"{directory}:{os.path.dirname(TORCHRUN)}:{os.environ['PATH']}")
     if steps == len(blocks):  # The last block starts torchrun.
         environment.update(stock_backend_environment())
-    command = ["bash", "-ec", f"{TORCHRUN}{script}kill $(jobs -p); wait"]
+    command = ["bash", "-ec", f"{script}kill $(jobs -p); wait"]
     shell = Process(command, cwd=directory, env=environment, stdin=subprocess.DEVNULL, start_new_session=True)
     try:
         assert shell.wait(180) == 0
@@ -56,14 +49,13 @@ def run_guide(binary: str, directory: pathlib.Path, steps: int, client: str) -> 
     assert {("/etcdserverpb.KV/Put", "OK"), ("/etcdserverpb.KV/Range", "PermissionDenied")} <= seen
 
 
+@pytest.mark.sample
 def test_etcdctl_takes_the_same_commands(binary: str, tmp_path: pathlib.Path) -> None:
     run_guide(binary, tmp_path, 4, "etcdctl")
 
 
-@pytest.mark.slow
+@pytest.mark.main
 def test_the_guide_works_up_to_training(binary: str, tmp_path: pathlib.Path) -> None:
-    if importlib.util.find_spec("torch") is None or slowness() > 1:
-        pytest.skip("needs PyTorch, and a binary without sanitizers")
     (tmp_path / "train.py").write_text(TRAIN)
     run_guide(binary, tmp_path, 5, "rallypoint")
     assert sorted(path.stem for path in tmp_path.glob("*.trained")) == ["vision-1", "vision-2"]
