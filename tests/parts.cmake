@@ -31,9 +31,9 @@ set(sources_of_pytest .pytest.ini tests/conftest.py tests/support/*.py)
 set(server_sources raft/*.cc raft/*.h raft/*.proto storage/*.cc storage/*.h storage/*.proto server/*.cc server/*.h server/*.proto
   rendezvous/*.cc rendezvous/*.h rendezvous/*.proto)
 set(cpp_sources ${server_sources} client/*.cc client/*.h)
-set(test_support tests/support/*.cc tests/support/*.h)
+set(test_support tests/support/*.cc tests/*.h)
 set(training_sources rendezvous server/training)
-set(plug_in_sources ${training_sources} client/python client/c client/sessions client/store deploy/plug-in-env deploy/torch-python)
+set(plug_in_sources ${training_sources} client :!client/cli :!client/*.md deploy/plug-in-env deploy/torch-python)
 set(replication_sources raft storage server/node server/state server/coordination server/lifecycle server/common/threads)
 set(raft_core TARGETS rallypoint_sim SOURCES raft storage/wal storage/fs tests/raft/support COMMAND ${raft_sim})
 set(members TARGETS rallypoint_node_sim SOURCES ${server_sources} COMMAND ${node_sim})
@@ -90,7 +90,7 @@ endfunction()
 
 rally_part(process "* real members: kill -9, bad input, full disks, old data, and the move from etcd" TARGETS product NEEDS torch etcd)
 rally_check(process default 400 PYTEST tests/process tests/released -m "not slow" --jobs ${process_jobs})
-rally_check(process-slow ci 100 NEEDS shells SOURCES ${cpp_sources} tests/process tests/released tests/client/*.cc docs/operations
+rally_check(process-slow ci 100 NEEDS shells SOURCES ${cpp_sources} tests/process tests/released tests/client/*.cc tests/client/cpp docs/operations .ci
   PYTEST tests/process tests/released -m slow --jobs ${process_jobs})
 rally_subject(api "etcd's v3 API and our own services, over gRPC and HTTP" 40)
 rally_subject(cli "the client commands" 60 shells)
@@ -107,7 +107,7 @@ rally_part(clients "* the Python package, the plug-in and the C++ client, on the
 set(clients PYTEST ${plug_in} tests/client/cpp --jobs ${process_jobs})
 rally_check(clients-sample default 30 ${clients} -m sample)
 rally_check(clients-main gate 100 ${clients} -m "main and not sample")
-rally_check(clients ci 400 SOURCES ${plug_in_sources} client :!client/cli ${plug_in} tests/client/cpp docs/clients docs/training/store.md
+rally_check(clients ci 400 SOURCES ${plug_in_sources} ${plug_in} tests/client/cpp docs/clients docs/training/store.md
   deploy/quickstart* deploy/toolchain deploy/conda* ${clients} -m "not (sample or main or variant)")
 rally_check(clients-variants extra 200 ${clients} -m "variant and not (sample or main)")
 rally_check(clients-member-faults ci 30 SOURCES ${plug_in_sources} tests/conformance/torch_elastic.py
@@ -193,7 +193,7 @@ foreach(module IN ITEMS faults bench/scale)  # The other modules have too many d
 endforeach()
 
 rally_part(asan "+ the shorter unit tests under AddressSanitizer and UBSan" PRESET asan TARGETS unit_tests NEEDS clang ENV ${sanitizers} RALLY_SIM_SCALE=2
-  SOURCES ${cpp_sources} tests/raft tests/storage tests/server tests/rendezvous tests/client/*.cc tests/client/*.h tests/sim/*.cc tests/sim/*.h
+  SOURCES ${cpp_sources} tests/raft tests/storage tests/server tests/rendezvous tests/client/*.cc tests/sim/*.cc
   ${test_support} tests/clang.cmake)
 file(STRINGS ${top}/tests/long_under_sanitizers.txt long_tests REGEX "^[^#]")
 list(JOIN long_tests ":" long_tests)

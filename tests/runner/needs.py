@@ -97,9 +97,9 @@ NEEDS = {
         "etcd's server", fetch=() if Path("/usr/bin/etcd").exists() else unpacked("unpack-etcd", "etcd").fetch
     ),
     "torch": Need("the system's PyTorch", groups=("torch",), variables=find_torch),
-    "plug-in": plug_in("build/venv"),
-    "plug-in-for-agents": plug_in("build/venv", runs_pytest=False),  # The tests themselves need Debian's modules.
-    "oldest-plug-in": plug_in("build/oldest-venv", "--oldest"),
+    "plug-in": plug_in("build/test-env"),
+    "plug-in-for-agents": plug_in("build/test-env", runs_pytest=False),  # The tests themselves need Debian's modules.
+    "oldest-plug-in": plug_in("build/oldest-test-env", "--oldest"),
     "last-release": Need(
         "`tests/released/build-last-release`",
         f'test -x "${{RALLYPOINT_RELEASED_BINARY:-{RELEASED_BINARY.relative_to(TOP)}}}"',

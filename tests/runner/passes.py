@@ -16,13 +16,13 @@ FOLDER = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
 
 
 def find_record(definition: str, sources: Sequence[str]) -> Path | None:
-    """Returns the file that stands for a pass on the present sources. A copy without git has none."""
-    if not (TOP / ".git").exists():
+    """Returns the file that stands for a pass on the present sources, if they are what the check tests."""
+    if os.environ.get("RALLYPOINT_BINARY") or not (TOP / ".git").exists():
         return None
     # A source that names no file is an error, so that a move cannot silently take files away from a check.
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--error-unmatch", "--", *sources]
     paths = {TOP / os.fsdecode(name) for name in subprocess.check_output(command, cwd=TOP).split(b"\0")}
-    # These variables choose another binary, PyTorch or kind of test, or let a skipped test pass.
+    # These variables choose another PyTorch or kind of test, or let a skipped test pass.
     variables = sorted(item for item in os.environ.items() if re.fullmatch("CI|(RALLY|PYTEST_|GTEST_).*", item[0]))
     digest = hashlib.sha256(repr((definition, variables)).encode())
     for path in sorted(filter(Path.is_file, paths)):

@@ -240,6 +240,8 @@ def test_a_check_runs_again_after_any_change_that_concerns_it(gate: Gate) -> Non
     gate.write("tests/parts.cmake", GATE_TABLE.replace("sh fourth", "sh fourth --more"))
     assert gate.run("ci") == (0, {"fourth"})
     assert gate.run("ci", RALLYPOINT_THREADS="8") == (0, {"third", "fourth"})
+    for _ in range(2):
+        assert gate.run("ci", RALLYPOINT_BINARY="of/unknown/sources") == (0, {"third", "fourth"})
     shutil.rmtree(gate.folder / "third")
     assert gate.run("ci") == (1, set()), "a source that names no file must be an error"
 
