@@ -35,14 +35,14 @@ jobs:
         run: |
           apt-get update && apt-get install -y --no-install-recommends ca-certificates git python3
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # The tests compare with earlier releases.
           persist-credentials: false
       - run: deploy/install-tools
       - run: .ci/run ${{ matrix.part }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.part || 'test' }}-logs
           path: build/test-logs
@@ -58,7 +58,7 @@ jobs:
         run: |
           apt-get update && apt-get upgrade -y && apt-get install -y --no-install-recommends ca-certificates git python3
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Compare the tag with the version
@@ -68,7 +68,7 @@ jobs:
       - run: deploy/install-tools
       - run: deploy/package
       - run: deploy/package --architecture aarch64
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: rallypoint-${{ github.ref_name }}
           path: build/packages
