@@ -95,6 +95,12 @@ extern "C" void* __wrap_gethostbyname(const char*) { return nullptr; }
 ]])
   target_sources(${program} PRIVATE ${stubs})
   target_link_options(${program} PRIVATE -static -Wl,--wrap=dlopen,--wrap=gethostbyname)
+  # conda-forge's libstdc++ and libgcc have only weak references to these functions, which take nothing out of libc.a.
+  # A call of a missing one would crash or do nothing.
+  set(functions create detach join once key_create key_delete getspecific setspecific mutex_lock mutex_unlock
+    cond_broadcast cond_destroy cond_signal cond_wait rwlock_rdlock rwlock_unlock rwlock_wrlock)
+  list(TRANSFORM functions PREPEND LINKER:--undefined=pthread_)
+  target_link_options(${program} PRIVATE ${functions} LINKER:--undefined=sched_yield)
   # getaddrinfo() loads nothing, because names are looked up only in files and DNS (client/net/resolver.cc).
   # An alias gets no warning if it follows the objects that use it.
   target_link_libraries(${program} PRIVATE -Wl,--wrap=getaddrinfo,--defsym=__wrap_getaddrinfo=__real_getaddrinfo)
