@@ -24,8 +24,7 @@ def build_program(folder: Path, libraries: list[Library]) -> Path:
 
 
 def build_server(architecture: str) -> tuple[Path, list[Library]]:
-    libraries = find_libraries(server_root(architecture))
-    if architecture == "x86_64":  # Its C++ runtime is that of GCC 16, and not Debian's.
-        libraries = [library for library in libraries if library.package != "libstdc++6"]
+    # The C++ runtime is that of GCC 16, and not Debian's.
+    libraries = [library for library in find_libraries(server_root(architecture)) if library.package != "libstdc++6"]
     refuse_pending_updates(libraries, apt_options(architecture, "deb"))
     return build_program(configure_server(architecture), libraries), libraries

@@ -7,6 +7,7 @@ import argparse
 import os
 import platform
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -61,8 +62,18 @@ def server_root(architecture: str) -> Path:
     """Returns the folder below which the server's libraries are installed."""
     if architecture == "x86_64":
         return Path("/")
-    libraries = [name for name in read_group("build") if name.startswith("lib")]
-    return unpack_root("libraries", architecture, [*libraries, "libstdc++-12-dev"])
+    return unpack_root("libraries", architecture, [name for name in read_group("build") if name.startswith("lib")])
+
+
+def fetch_gcc_runtime(architecture: str) -> Path:
+    """Returns the folder with GCC's libstdc++ and libgcc. They come from conda-forge, because Debian's lack C++23."""
+    names = read_group(f"conda-{architecture}")
+    options = ["--rattler", *read_group("pypi-rattler"), "--debian-pip", " ".join(read_group("unpack-pip"))]
+
+    def make(folder: Path) -> None:
+        run(sys.executable, REPOSITORY / "deploy" / "conda" / "create_environment.py", *options, folder, *names)
+
+    return next(make_once(f"gcc-{architecture}", names, make).glob("lib/gcc/*/*"))
 
 
 def configure_server(architecture: str) -> Path:
@@ -76,7 +87,7 @@ def configure_server(architecture: str) -> Path:
         folder,
         CMAKE_TOOLCHAIN_FILE=HERE / f"{architecture}.cmake",
         CMAKE_SYSROOT=server_root(architecture),
-        CMAKE_CXX_FLAGS="-O2 -g1 -Wno-deprecated-declarations",  # libstdc++ 12 calls its own deprecated functions.
+        CMAKE_CXX_FLAGS=f"-O2 -g1 --gcc-install-dir={shlex.quote(str(fetch_gcc_runtime(architecture)))}",
         RALLY_UNITY="ON",
         RALLY_STATIC="ON",
     )
