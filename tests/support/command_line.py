@@ -8,7 +8,7 @@ import select
 import struct
 import subprocess
 import termios
-from typing import Any, Self
+from typing import Any
 
 
 class Cli:
@@ -83,7 +83,7 @@ class Terminal:
     def echoes(self) -> bool:
         return bool(termios.tcgetattr(self.master)[3] & termios.ECHO)
 
-    def __enter__(self) -> Self:
+    def __enter__(self) -> "Terminal":  # noqa: PYI034 (Python 3.10 has no Self)
         return self
 
     def __exit__(self, *_: object) -> None:
