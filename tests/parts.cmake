@@ -114,7 +114,8 @@ rally_check(clients-member-faults ci 30 SOURCES ${plug_in_sources} tests/conform
   PYTEST tests/conformance/torch_elastic.py -k [rallypoint])
 
 rally_part(oldest-torch "+ a sample of the plug-in's tests on PyTorch 2.5 with Python 3.10" TARGETS product NEEDS oldest-plug-in)
-rally_check(oldest-torch ci 40 SOURCES ${plug_in_sources} ${plug_in} PYTEST ${plug_in} -m sample)
+# PyTorch finds plug-ins by itself only from 2.6 on.
+rally_check(oldest-torch ci 40 ENV RALLY_TORCHRUN=rallypoint-torchrun SOURCES ${plug_in_sources} ${plug_in} PYTEST ${plug_in} -m sample)
 
 rally_part(torch "* the launcher of the system's PyTorch with its own backends for etcd" TARGETS product NEEDS torch)
 rally_check(torch default 60 PYTEST tests/conformance/torch_elastic.py -k "not [rallypoint]" --jobs ${process_jobs})
@@ -143,8 +144,8 @@ rally_check(file-faults ci 50 CORES ALL COMMAND ${python} tests/file_faults/swee
 rally_part(unit "* the unit tests" TARGETS unit_tests ENV RALLY_SIM_SCALE=20)
 unit_checks("" default "" ${unit_programs})
 
-rally_part(sim "* the simulations, and whether they find every planted bug" BACKGROUND SOURCES tests/sim ${test_support})
-short_simulations("" default ci)
+rally_part(sim "+ the simulations, and whether they find every planted bug" BACKGROUND SOURCES tests/sim ${test_support})
+short_simulations("" gate ci)
 planted_bugs("" gate)
 long_simulations("" ci)
 set(agent_sim TARGETS rallypoint_cluster_sim COMMAND ${python} tests/sim/agents/run.py --cluster ${programs}/rallypoint_cluster_sim)

@@ -51,7 +51,7 @@ class _Fork(Process):
 def start_agent(command: Sequence[Any], environment: Mapping[str, str], log: IO[bytes], host: int = 0) -> Process:
     """Starts the command in a session of its own. `host` is a process whose namespaces and folder it gets."""
     program = pathlib.Path(command[0])
-    if is_enabled and program.name == "torchrun":
+    if is_enabled and program.name.endswith("torchrun"):
         variables = tuple(sorted(item for item in environment.items() if item[0].startswith(READ_AT_START)))
         request = {"command": list(map(str, command)), "environment": dict(environment), "log": log.name, "host": host}
         return _Fork(_interpreter(program.with_name("python"), variables), request, log)

@@ -16,7 +16,7 @@ from cluster import WaitTimeout, wait_for
 from shared_torch import start_agent
 from torch_job import PACKAGE, PYTHON, package_environment
 
-TORCHRUN = str(pathlib.Path(PYTHON).with_name("torchrun"))
+TORCHRUN = str(pathlib.Path(PYTHON).with_name(os.environ.get("RALLY_TORCHRUN", "torchrun")))
 EXAMPLE = PACKAGE / "examples" / "elastic_training.py"
 
 

@@ -1,7 +1,7 @@
 """The torchrun plug-in: `torchrun --rdzv_backend=rallypoint --rdzv_endpoint=a:2379,b:2379 --rdzv_id=my-job train.py`.
 With `--rdzv_backend=rallypoint-embedded`, the agents on the endpoint's hosts start the members themselves.
 
-PyTorch 2.5 and later find it by its entry point. With older ones (from 1.13), run `rallypoint-torchrun` instead of
+PyTorch 2.6 and later find it by its entry point. With older ones (from 1.13), run `rallypoint-torchrun` instead of
 `torchrun`, or call `rallypoint.torchrun.register()` before torch's own main.
 
 This module has the rendezvous handler and the entry points. The package _agent has its parts.
@@ -331,7 +331,7 @@ def get_embedded_handler() -> Callable[[Any], RallypointRendezvousHandler]:
 
 
 def register() -> None:
-    """Makes both backends known to a PyTorch that does not look for entry points (before 2.5)."""
+    """Makes both backends known to a PyTorch that does not look for entry points (before 2.6)."""
     from torch.distributed.elastic.rendezvous import rendezvous_handler_registry
 
     creators = {_torch_versions.BACKEND: create_handler, _torch_versions.EMBEDDED_BACKEND: create_embedded_handler}

@@ -14,7 +14,7 @@ from rendezvous_handlers import NEW, handler_of, joined  # noqa: F401 (fixture)
 from training import PYTHON
 
 
-@pytest.mark.sample
+@pytest.mark.main
 def test_torch_finds_it_by_its_entry_point():
     """What PyTorch's own test of out-of-tree plug-ins asks of one, in a process that has not touched the package."""
     code = ("import torch.distributed.elastic.rendezvous as r; r._register_out_of_tree_handlers();"
