@@ -172,7 +172,7 @@ rally_check(artifacts ci 60 PYTEST tests/packages --jobs 1)  # Each further job 
 
 rally_part(console "+ the web console in Chromium" TARGETS product NEEDS plug-in-for-agents chromium npm
   SOURCES server/clients/console server/clients/api server/clients/auth server/doctor ${training_sources} client/python tests/console)
-rally_check(console ci 150 PYTEST tests/console --jobs 2)  # Each job starts a browser, and plays the scene of jobs for itself.
+rally_check(console ci 150 PYTEST tests/console --jobs 3)  # Each job starts a browser, and plays the scene of jobs for itself.
 
 rally_part(monitoring "+ the alert rules and the dashboard with a real Prometheus" TARGETS product NEEDS prometheus
   SOURCES ${server_sources} deploy/helm/rallypoint/files docs/operations/monitoring.md tests/monitoring)

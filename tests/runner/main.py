@@ -169,6 +169,20 @@ class Run:
                 self.left_out.append(check)
         return [check for check in checks if check not in self.left_out]
 
+    @contextlib.contextmanager
+    def recording(self, checks: list[Check]) -> Iterator[None]:
+        """Records the checks that pass during the block, even if it is interrupted."""
+        for check in checks:
+            Result.forget(check.name)
+        try:
+            yield
+        finally:
+            for check in checks:
+                result, record = Result.load(check.name), self.records[check.name]
+                # If a source has changed during the run, nobody knows which content has passed.
+                if result.passed and not result.failed and record and record == check.record():
+                    save_record(record)
+
     def skip_impossible(self, checks: list[Check]) -> list[Check]:
         """Returns the others. Nothing is installed or built for a check that this machine cannot run."""
         lacking = [need for need in distinct(check.needs for check in checks) if NEEDS[need].is_out_of_reach()]
@@ -203,22 +217,15 @@ class Run:
         checks = [check for check in checks if check.preset == preset]
         if remaining := [check for check in checks if check not in self.ended_in_background]:
             heading("test: " + " ".join(distinct(check.labels[:1] for check in remaining)))
-            for check in remaining:
-                Result.forget(check.name)
             subprocess.call(ctest_command(remaining, f"build/{preset}"))
         for check in checks:
-            result, record = Result.load(check.name), self.records[check.name]
-            # If a source has changed during the run, nobody knows which content has passed.
-            if self.add(check.labels[0], result) and result.passed and record and record == check.record():
-                save_record(record)
+            self.add(check.labels[0], Result.load(check.name))
 
     @contextlib.contextmanager
     def background(self, checks: list[Check]) -> Iterator[None]:
         """Uses the idle time during the block to build for these checks, and to run those that allow it."""
         report = LOGS / "background-checks.log"
         report.write_text("")
-        for check in checks:
-            Result.forget(check.name)
         with Step("build-early", background_script(checks, report), is_idle=True) as step:
             yield
             if checks:
@@ -283,7 +290,8 @@ def main(labels: list[str]) -> int:
     run = Run()
     checks = run.skip_impossible(run.leave_out_passed(checks, labels))
     run.install_packages(checks)
-    run.build_and_test(checks)
+    with run.recording(checks):
+        run.build_and_test(checks)
     return run.summarize()
 
 

@@ -51,7 +51,7 @@ def find_torch() -> dict[str, str]:
 
 
 def plug_in(folder: str, *options: str, runs_pytest: bool = True) -> Need:
-    """PyTorch finds only an installed plug-in. It is installed for each check, so it is never older than its source."""
+    """PyTorch finds only an installed plug-in. Each check brings it up to date."""
     command = ("deploy/torch-python", *options)
 
     def install() -> dict[str, str]:

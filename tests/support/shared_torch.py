@@ -12,6 +12,7 @@ import pathlib
 import runpy
 import subprocess
 import sys
+import threading
 from collections.abc import Mapping, Sequence
 from typing import IO, Any
 
@@ -22,6 +23,7 @@ READ_AT_START = ("PYTHON", "TORCH", "OMP_", "LD_")  # Agents share an interprete
 LIBC = ctypes.CDLL(None)
 
 is_enabled = False
+_lock = threading.Lock()  # Some tests start jobs from several threads, which must not read each other's answers.
 
 
 @functools.cache
@@ -42,7 +44,8 @@ class _Fork(Process):
         LIBC.prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
         try:
             print(json.dumps(self._request), file=self._interpreter.stdin, flush=True)
-            self.pid = max(int(self._interpreter.stdout.readline()) for _ in range(2))
+            answers = {self._interpreter.stdout.readline() for _ in range(2)}
+            (self.pid,) = map(int, answers - {"adopted\n"})
             self._child_created = True
         finally:
             LIBC.prctl(PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
@@ -54,7 +57,8 @@ def start_agent(command: Sequence[Any], environment: Mapping[str, str], log: IO[
     if is_enabled and program.name.endswith("torchrun"):
         variables = tuple(sorted(item for item in environment.items() if item[0].startswith(READ_AT_START)))
         request = {"command": list(map(str, command)), "environment": dict(environment), "log": log.name, "host": host}
-        return _Fork(_interpreter(program.with_name("python"), variables), request, log)
+        with _lock:
+            return _Fork(_interpreter(program.with_name("python"), variables), request, log)
     enter = ["nsenter", f"--target={host}", "--net", "--uts", "--mount", "--wd"] if host else []
     streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
     return Process([*enter, *command], env=environment, start_new_session=True, **streams)
@@ -87,7 +91,7 @@ def _serve() -> None:
                 return _become_agent(**json.loads(line))
             os._exit(0)
         os.wait()
-        os.write(1, b"0\n")  # The agent has been adopted.
+        os.write(1, b"adopted\n")
 
 
 if __name__ == "__main__":

@@ -168,7 +168,7 @@ GATE_TABLE = f"""{TABLE_HEAD}
 rally_part(example "" TARGETS simulation)
 rally_check(first default 1 COMMAND sh check.sh first)
 rally_check(second gate 1 COMMAND sh check.sh second)
-rally_check(third ci 1 SOURCES third COMMAND sh check.sh third)
+rally_check(third ci 2 SOURCES third COMMAND sh check.sh third)
 rally_check(fourth ci 1 SOURCES fourth COMMAND sh check.sh fourth)
 """
 STEPS = ["lint", "first", "second", "third", "fourth"]
@@ -252,6 +252,15 @@ def test_a_failure_is_not_remembered_and_neither_is_a_pass_during_a_change(gate:
     for _ in range(2):
         assert gate.run("ci") == (1, {"third", "fourth"})
         (gate.folder / "fourth/edited").unlink()
+
+
+def test_an_interrupted_run_keeps_its_passes(gate: Gate) -> None:
+    gate.write("tests/run", f'#!/bin/sh\necho $$ >pid; exec {sys.executable} tests/runner/main.py "$@"')
+    wait_for_third = "until [ -s build/test-logs/third.json ]; do sleep 0.1; done"
+    gate.write("fourth/run", f"{wait_for_third}; kill $(cat pid)")
+    assert gate.run("ci") == (130, {"third", "fourth"})
+    gate.write("fourth/run", "")
+    assert gate.run("ci") == (0, {"fourth"})
 
 
 @pytest.mark.parametrize("failures", [0, 40])
