@@ -1,6 +1,7 @@
 """The agent's core in scripted time: freezes, the hold, planned saves, a lack of nodes, and the agent's end."""
 
 import copy
+import itertools
 from collections.abc import Callable
 from typing import Any
 
@@ -9,9 +10,9 @@ from rallypoint._agent.core import effects, events
 from rallypoint._agent.core.effects import Call, Freeze, HostsSeen, KillFrozen, ProbeHosts, Thaw
 from rallypoint._agent.core.hold import Hold
 from rallypoint._agent.core.step import State
-from rallypoint._agent.core.values import JobEnd
+from rallypoint._agent.core.values import UNIMPLEMENTED, JobEnd
 from rallypoint._agent.core.workers import Phase
-from rallypoint.errors import DeadlineExceeded, FailedPrecondition, NotFound, Unavailable
+from rallypoint.errors import DeadlineExceeded, FailedPrecondition, NotFound, Unavailable, error_of
 from scripted_core import NO_ANSWER, ScriptedCore
 
 HELD = {"run": {"state": "FORMING"}}
@@ -114,6 +115,29 @@ def test_frozen_workers_continue_only_if_the_host_was_seen_dead(does_refuse: boo
     core.run(seconds, lambda task: HostsSeen(does_refuse) if isinstance(task, ProbeHosts) else DeadlineExceeded("away"))
     core.run(5, lambda task: HostsSeen(False, task.asks_member) if isinstance(task, ProbeHosts) else NotFound("no run"))
     assert core.of_kind(Freeze) and core.state.hold.state == state
+
+
+@pytest.mark.parametrize(
+    ("refusal", "answers", "state"),
+    [
+        (NotFound("no run"), [True], Hold.CONFIRMED),
+        (error_of(UNIMPLEMENTED, "it needs cluster version 7"), [True], Hold.CONFIRMED),
+        (error_of(UNIMPLEMENTED, "it needs cluster version 7"), [False], Hold.UNAVAILABLE),
+        (NotFound("no run"), [None, True], Hold.CONFIRMED),
+    ],
+    ids=["empty", "before-its-version-is-raised", "old", "slow"],
+)
+def test_a_save_goes_on_if_a_new_embedded_member_refuses_the_hold(refusal: Any, answers: Any, state: Hold) -> None:
+    core, seen = ScriptedCore(embedded_hosts="a:29400"), itertools.cycle(answers)
+
+    def answer(task: Any) -> Any:
+        if isinstance(task, ProbeHosts):
+            return HostsSeen(False, task.asks_member and next(seen))
+        return refusal
+
+    core.post(BROKEN)
+    core.run(10, answer)
+    assert core.state.hold.state == state and not core.of_kind(Freeze)
 
 
 # ---- planned saves ----

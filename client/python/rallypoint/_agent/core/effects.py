@@ -82,7 +82,8 @@ class ProbeHosts(Task):
 
 class HostsSeen(NamedTuple):
     do_most_refuse: bool = False  # connections
-    is_member_new: bool = False  # The only host has returned empty, and has begun no round yet.
+    # The only host has returned empty, and has begun no round yet. None if it has not answered.
+    is_member_new: bool | None = False
 
 
 @dataclass(frozen=True, eq=False)

@@ -15,7 +15,7 @@ import enum
 import math
 
 from ..._reports import is_outage
-from ...errors import FailedPrecondition, NotFound, RallypointError
+from ...errors import FailedPrecondition, RallypointError
 from . import events
 from .effects import Call, HostsSeen, ProbeHosts, Task
 from .fence import Fence
@@ -133,9 +133,9 @@ class RoundHold:
     def _take_answer(self, done: events.Done, turn: Turn, seat: Seat, fence: Fence) -> None:
         error = done.error
         if isinstance(done.task, ProbeHosts):
-            if (done.result or HostsSeen()).is_member_new:
+            if is_new := (done.result or HostsSeen()).is_member_new:
                 self._extend(turn, seat, fence)
-            else:
+            elif is_new is not None:
                 self._give_up(turn, seat, fence)
         elif self.refusal is not None:
             has_seat = error is None and _has_seat(done.result, turn.settings.incarnation)
@@ -168,7 +168,7 @@ class RoundHold:
 
     def _examine_refusal(self, turn: Turn, seat: Seat, fence: Fence, hosts: Hosts) -> None:
         """An empty embedded member refuses too. The job may have finished during a freeze, unless it was dead then."""
-        if not turn.settings.embedded_hosts or not isinstance(self.refusal, (FailedPrecondition, NotFound)):
+        if not turn.settings.embedded_hosts:
             self._give_up(turn, seat, fence)
         elif not self.was_frozen or hosts.were_just_dead(turn.now):
             self.task = turn.do(ProbeHosts(asks_member=True))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..._reports import is_outage
 from ...client import Client
 from ...errors import NotFound, RallypointError
 from ..core.effects import HostsSeen, ProbeHosts
@@ -23,11 +24,11 @@ class LostHosts:
         is_only_host_open = list(errors.values()) == [""]
         return HostsSeen(2 * refusals > len(errors), task.asks_member and is_only_host_open and self._is_member_new())
 
-    def _is_member_new(self) -> bool:
+    def _is_member_new(self) -> bool | None:
         request = {"run": self._membership.run, "node": self._membership.name, "brief": True}
         try:
             with Client(str(self._hosts[0]), timeout=_CALL_SECONDS, use_environment=False) as client:
                 answer = client.call("/rallypoint.v1.Rendezvous/Describe", request, repeatable=True)
         except RallypointError as error:
-            return isinstance(error, NotFound)
+            return None if is_outage(error) else isinstance(error, NotFound)
         return not int(answer["run"]["last_round"])
