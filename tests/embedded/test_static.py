@@ -136,7 +136,7 @@ def test_without_restarts_a_new_launch_replaces_one_whose_node_0_has_died(job: L
     start(job, {"a": 0, "b": 1})
     job.next_workers(2)
     job.lose("a")
-    job.wait_for_output("have ended or are silent", "b")  # Until then, b takes its own launch for a running one.
+    job.wait_for_output("a:4987 have ended", "b")  # Until then, b takes its own launch for a running one.
     start(job, {"a": 0, "b2": 1})
     assert job.agents.pop("b").wait(90)
     assert values(job.next_workers(2)) == {"a": "0", "b2": "1"}
