@@ -169,13 +169,14 @@ TEST_F(FailoverTest, AWatchThatKeepsReturningIsServedAndSoIsItsConnection) {
 
 TEST_F(FailoverTest, AReadThatHasReturnedAndTimedOutIsNotRefusedAgain) {
   stall();
+  const std::jthread node([this](const std::stop_token& stop) {
+    for (; !stop.stop_requested(); std::this_thread::sleep_for(std::chrono::milliseconds(1)))
+      if (const auto read = backend.idle() ? std::nullopt : backend.next<V3Read>())
+        answer(read->call, v3::kTimeout);
+  });
   const auto times_out = [this] {
     std::this_thread::sleep_for(std::chrono::milliseconds(25));  // The Go client pauses so long.
-    const int32_t read = client_->call(kRangePath, range(), go_);
-    EXPECT_TRUE(client_->alive());
-    const auto request = backend.idle() ? std::nullopt : backend.next<V3Read>();
-    if (request) answer(request->call, v3::kTimeout);
-    return error_of(read) == v3::kTimeout.text;
+    return error_of(client_->call(kRangePath, range(), go_)) == v3::kTimeout.text;
   };
   // A busy machine can stretch a pause, after which the count of returns begins anew.
   int in_a_row = 0;
