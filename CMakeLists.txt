@@ -26,6 +26,7 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_L
 endif()
 
 set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
+set(CMAKE_UNITY_BUILD_RELOCATABLE ON)  # Otherwise the compiler cache would not serve another checkout.
 set(RALLY_SANITIZE "" CACHE STRING "comma-separated sanitizers, e.g. address,undefined")
 option(RALLY_FUZZ "instrument the code for libFuzzer, and build its targets too (needs clang)" OFF)
 option(RALLY_UNITY "compile many files at a time: far less work for a whole build, more for a small change" ON)
