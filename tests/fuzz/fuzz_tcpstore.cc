@@ -21,7 +21,12 @@ std::string run(std::string_view bytes, size_t piece, Dialect dialect, rendezvou
     decoder.put(bytes.substr(at, piece));
     Message message;
     for (;;) {
+      ReadView view;
+      const bool is_peeked = decoder.peek_list_read(view);
+      const std::vector<std::string> peeked(view.keys.begin(), view.keys.end());
       const auto got = decoder.next(message);
+      RALLY_CHECK(!is_peeked || (got == Decoder::Got::kMessage && message.op == view.op && message.keys == peeked && !decoder.in_message()),
+                  "peeked otherwise at", op_name(view.op));
       // Whether an old DELETE is one depends on time, so the pieces' places would show: not here.
       if (got == Decoder::Got::kUndecided) break;
       if (got == Decoder::Got::kBroken) return trace + "!";

@@ -84,6 +84,25 @@ TEST(TcpStoreDecoder, TakesBytesInAnyPieces) {
   }
 }
 
+TEST(TcpStoreDecoder, PeeksOnlyAtOneWholeReadOfSeveralKeys) {
+  const auto peeked = [](const std::string& bytes) -> std::string {
+    Decoder decoder(Dialect::kAuto);
+    decoder.put(kValidate + op(7));
+    all(decoder);
+    decoder.put(bytes);
+    ReadView view;
+    return decoder.peek_list_read(view) ? text_of({view.op, {view.keys.begin(), view.keys.end()}}) : "";
+  };
+  const std::string keys = number(2) + text("a") + text("bc");
+  EXPECT_EQ(peeked(op(6) + keys), "WAIT a,bc");
+  EXPECT_EQ(peeked(op(10) + keys), "MULTI_GET a,bc");
+  EXPECT_EQ(peeked(op(5) + keys), "") << "CHECK";
+  EXPECT_EQ(peeked(op(6) + keys + op(7)), "") << "another message follows";
+  EXPECT_EQ(peeked(op(6) + number(1) + text("a")), "");
+  EXPECT_EQ(peeked(op(6) + number(2) + text("a") + text(std::string(8193, 'k'))), "");
+  for (size_t size = 0; size < keys.size(); ++size) EXPECT_EQ(peeked(op(6) + keys.substr(0, size)), "") << size;
+}
+
 TEST(TcpStoreDecoder, ReadsWhatTorch113Sends) {
   // Captured.
   const auto hex = [](std::string_view digits) {
