@@ -27,9 +27,10 @@ enum class ClusterVersion : uint32_t {
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
   k7 = 7,  ///< a member's --compat in its commands, full and damaged disks, holds, interrupted rounds
   k8 = 8,  ///< runs that stay while they hold a round back, renewals that the leader answers, assumed saves
+  k9 = 9,  ///< revisions that jump after a restore
 };
 
-inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k8;
+inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k9;
 /// Of any release: members name sets of versions by bits.
 inline constexpr uint32_t kClusterVersionsMax = 31;
 
@@ -83,6 +84,8 @@ inline constexpr ClusterVersion kEtcdHashes = ClusterVersion::k6;
 inline constexpr ClusterVersion kSnapshotFormats = ClusterVersion::k6;
 /// The engine compresses its blob files with LZ4. A build of an earlier release may lack that codec.
 inline constexpr ClusterVersion kCompressedBlobs = ClusterVersion::k8;
+/// The first leader after a restore or a recovery makes the revision jump.
+inline constexpr ClusterVersion kRevisionJumps = ClusterVersion::k9;
 
 // Users and quotas
 /// There are users, roles and permissions.
@@ -222,7 +225,7 @@ inline constexpr ClusterVersion kMarkerFile = ClusterVersion::k8;
 
 /// The newest version that is known to keep the rule of the same name in `since`.
 namespace until {
-inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k8;
+inline constexpr ClusterVersion kStableRunRows = ClusterVersion::k9;
 }  // namespace until
 
 struct ReleaseVersion {

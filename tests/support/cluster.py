@@ -423,7 +423,7 @@ def established_connections():
     return counts
 
 
-NEWEST_VERSION = 8
+NEWEST_VERSION = 9
 
 
 def wait_for_newest_version(node):
