@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <array>
-#include <cctype>
 #include <memory>
 #include <string>
 
@@ -21,6 +20,7 @@
 #include "raft/base/base64.h"
 #include "raft/base/json_string.h"
 #include "raft/base/reason.h"
+#include "raft/base/shell_word.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -43,28 +43,11 @@ Result<KeyRange> selected_range(const Context& c, const KeySelection& selection,
   return range;
 }
 
-/// Quotes a word for a shell. Only a word with hidden characters needs the $'...' of bash and zsh.
-std::string as_shell_word(std::string_view word) {
-  const auto is_plain = [](unsigned char c) {
-    return std::isalnum(c) != 0 ||
-           std::string_view("/_-.,:@").find(static_cast<char>(c)) != std::string::npos;
-  };
-  if (!word.empty() && std::ranges::all_of(word, is_plain)) return std::string(word);
-  std::string text;
-  if (visible(word) == word) {
-    for (const char c : word) text += c == '\'' ? std::string("'\\''") : std::string(1, c);
-    return "'" + text + "'";
-  }
-  for (const char c : word)
-    text += is_plain(static_cast<unsigned char>(c)) ? std::string(1, c) : hex_escaped({&c, 1});
-  return "$'" + text + "'";
-}
-
 /// Returns a command line for the same keys of the same cluster.
 std::string command_for_same_keys(const Context& c, const KeySelection& selection, std::string_view command,
                                   Words options) {
   if (c.global.endpoints != GlobalOptions().endpoints)
-    options.push_back("--endpoints=" + as_shell_word(fmt::format("{}", fmt::join(c.global.endpoints, ","))));
+    options.push_back("--endpoints=" + shell_word(fmt::format("{}", fmt::join(c.global.endpoints, ","))));
   Words words;
   if (selection.prefix || selection.from_key)
     words.emplace_back(selection.prefix ? "--prefix" : "--from-key");
@@ -72,7 +55,7 @@ std::string command_for_same_keys(const Context& c, const KeySelection& selectio
       std::ranges::any_of(c.arguments, [](const auto& word) { return word.starts_with('-'); });
   if (needs_dashes) options.emplace_back("--");
   for (const std::string& argument : c.arguments)
-    (needs_dashes ? options : words).push_back(as_shell_word(argument));
+    (needs_dashes ? options : words).push_back(shell_word(argument));
   words.insert(words.end(), options.begin(), options.end());
   return fmt::format("rallypoint {} {}", command, fmt::join(words, " "));
 }
