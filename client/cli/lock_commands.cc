@@ -213,7 +213,7 @@ std::vector<Command> lock_commands() {
        "and holds it until Ctrl-C.\n\n"
        "A command gets the key in ETCD_LOCK_KEY and its create revision, a fencing token, in ETCD_LOCK_REV. "
        "Its exit code is passed on. If the lock is lost, the command and all processes that it started get "
-       "SIGTERM, then SIGKILL.",
+       "SIGTERM, then SIGKILL. If lock itself is killed, they are killed at once.",
        "rallypoint lock deploy                            # until Ctrl-C\n"
        "rallypoint lock deploy -- ./deploy.sh --fast",
        declare_lock, "Locks"},

@@ -69,6 +69,17 @@ def test_a_lost_lock_ends_all_processes_of_the_command(
     assert holder.returncode == 1 and "session expired" in errors
 
 
+@pytest.mark.parametrize("victim", ["lock", "group", "guard"])
+def test_all_processes_of_the_command_end_with_a_killed_lock(cli: Cli, victim: str) -> None:
+    script = "trap '' TERM HUP; sleep 400 & (setsid sleep 400 &); echo $PPID; wait"
+    command = [cli.program, f"--endpoints={cli.endpoints}", "lock", f"killed-{victim}", "--", "sh", "-c", script]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as holder:
+        guard = int(holder.stdout.readline())
+        os.kill({"lock": holder.pid, "group": -holder.pid, "guard": guard}[victim], signal.SIGKILL)
+        holder.communicate(timeout=30)  # The pipe stays open as long as any of the processes lives.
+    assert holder.returncode == (137 if victim == "guard" else -9)
+
+
 def test_a_stopped_command_keeps_the_lock_while_it_cleans_up(cli: Cli, start: Start) -> None:
     script = "trap 'echo cleaning; read line; exit 7' TERM; sh -c 'echo started; exec sleep 40' & wait"
     holder = start(cli, "lock", "clean", "--kill-after=0", "--", "sh", "-c", script)
