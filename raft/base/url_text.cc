@@ -55,12 +55,15 @@ bool is_numeric(std::string_view url) {
   return parts && is_address(parts->host);
 }
 
+bool is_loopback_host(std::string_view host) {
+  return host == "localhost" || host == "::1" || (host.starts_with("127.") && is_address(std::string(host)));
+}
+
 bool is_local(std::string_view url) {
   const std::optional<Parts> parts = split(url);
   if (!parts) return url.starts_with("unix");
   const std::string& host = parts->host;
-  return host == "localhost" || host == "[::1]" || host == "[::]" || host == "0.0.0.0" ||
-         (host.starts_with("127.") && is_address(host));
+  return is_loopback_host(host) || host == "[::1]" || host == "[::]" || host == "0.0.0.0";
 }
 
 }  // namespace rallypoint::url_text

@@ -12,6 +12,8 @@ namespace rallypoint::url_text {
 std::string canonical(std::string_view url);
 /// True if the host is an IP address.
 bool is_numeric(std::string_view url);
+/// True for localhost and the loopback addresses. An IPv6 address has no brackets here.
+bool is_loopback_host(std::string_view host);
 /// True if other machines cannot reach the URL: loopback, a wildcard address or a Unix socket.
 bool is_local(std::string_view url);
 

@@ -20,7 +20,7 @@ void append_limit_metrics(std::string& out, std::vector<LimitUse> limits, const 
                           auth::Caller caller) {
   // A limit that drops the oldest data is full in normal operation, so nobody needs to watch it.
   std::erase_if(limits, [&](const LimitUse& limit) {
-    return limit.drops_oldest || !may_see_limit(policy, caller, limit);
+    return limit.drops_oldest || (limit.prefix && !may_see_limit(policy, caller, limit));
   });
   MetricsPage page(out);
   const auto add = [&](std::string_view name, bool of_quotas, std::string_view help, const auto& value_of) {

@@ -146,7 +146,7 @@ def longest_deadline(target: Target) -> Iterator[None]:
 
 def unread_pipeline(target: Target) -> Iterator[None]:
     client = socket.create_connection(("127.0.0.1", target.port))
-    client.sendall(b"GET /v2/keys/megabyte HTTP/1.1\r\nHost: a\r\n\r\n" * len(target.times(1000)))
+    client.sendall(b"GET /v2/keys/megabyte HTTP/1.1\r\nHost: localhost\r\n\r\n" * len(target.times(1000)))
     yield
     time.sleep(3600)
 

@@ -80,7 +80,7 @@ def fill(leader: Node, scale: float) -> Target:
     writers = [socket.create_connection(("127.0.0.1", leader.client_port)) for _ in range(100)]
     for first in range(0, int(100_000 * scale), len(writers)):
         for i, writer in enumerate(writers):
-            writer.sendall(b"PUT /v2/keys/directory/%d?value=v HTTP/1.1\r\nHost: a\r\n\r\n" % (first + i))
+            writer.sendall(b"PUT /v2/keys/directory/%d?value=v HTTP/1.1\r\nHost: localhost\r\n\r\n" % (first + i))
         assert all(writer.recv(4096).startswith(b"HTTP/1.1 201") for writer in writers)
     return Target(leader.client_port, scale, revisions)
 

@@ -53,13 +53,13 @@ def address_of(make_proxy: Callable[..., Proxy]) -> Callable[[Node], str]:
 @pytest.fixture
 def member(make_cluster: Callable[..., Cluster]) -> Node:
     """A new cluster of one member, which refuses other origins as the packages do."""
-    return make_cluster(1, "--cors=none").nodes[0]
+    return make_cluster(1).nodes[0]
 
 
 @pytest.fixture(scope="session")
 def scene(binary: str) -> Iterator[Scene]:
     """Tests share it, so they must not change it."""
-    with Cluster(3, binary=binary, arguments=["--cors=none"]) as cluster:
+    with Cluster(3, binary=binary) as cluster:
         scene = Scene(cluster.nodes[0])
         try:
             yield scene.play()

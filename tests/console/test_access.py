@@ -16,7 +16,7 @@ from v3 import V3
 def test_the_console_outlives_the_leader_and_points_to_other_members(
     browser: Browser, make_cluster: MakeCluster, address_of: Callable[[Node], str]
 ) -> None:
-    cluster = make_cluster(3, "--cors=none")
+    cluster = make_cluster(3)
     leader, (serving, other) = cluster.leader(), cluster.followers()
     call(serving, "/jobs/submit", {"job": "train"})
     browser.open(address_of(serving), "cluster")
@@ -52,7 +52,7 @@ def test_an_expired_token_asks_again_and_keeps_the_route(
     # A simple token would be renewed by each refresh.
     key = tmp_path / "key"
     key.write_bytes(subprocess.check_output(["openssl", "rand", "-hex", "32"]))
-    member = make_cluster(1, "--cors=none", f"--auth-token=jwt,priv-key={key},sign-method=HS256,ttl=6s").nodes[0]
+    member = make_cluster(1, f"--auth-token=jwt,priv-key={key},sign-method=HS256,ttl=6s").nodes[0]
     V3(member).put("lr", "a secret")
     Http(member.client_port).enable_auth()
     browser.open(address_of(member), "keys", key="lr")
@@ -69,7 +69,7 @@ def test_an_expired_token_asks_again_and_keeps_the_route(
 def test_a_draft_outlives_the_login_and_only_its_author_sees_it(
     browser: Browser, make_cluster: MakeCluster, address_of: Callable[[Node], str]
 ) -> None:
-    member = make_cluster(1, "--cors=none", "--bcrypt-cost=4").nodes[0]
+    member = make_cluster(1, "--bcrypt-cost=4").nodes[0]
     V3(member).put("lr", "old\r\n")
     root = Http(member.client_port).enable_auth()
     root.add_user("ann", ("READWRITE", "a", "z"))
@@ -100,7 +100,7 @@ def test_a_draft_outlives_the_login_and_only_its_author_sees_it(
 
 
 def test_a_user_with_one_prefix_sees_only_that_over_tls(browser: Browser, make_cluster: MakeCluster) -> None:
-    cluster = make_cluster(1, "--cors=none", tls=True, start=False)
+    cluster = make_cluster(1, tls=True, start=False)
     member = cluster.nodes[0]
     member.tls_arguments = [word for word in member.tls_arguments if not word.startswith(("--trusted", "--client"))]
     cluster.start()
@@ -149,7 +149,7 @@ def test_a_user_with_one_prefix_sees_only_that_over_tls(browser: Browser, make_c
 
 
 def test_a_login_over_plain_http_is_warned_of(browser: Browser, make_cluster: MakeCluster) -> None:
-    member = make_cluster(1, "--cors=none", f"--host-whitelist={REMOTE_HOST},127.0.0.1").nodes[0]
+    member = make_cluster(1, f"--host-whitelist={REMOTE_HOST},127.0.0.1").nodes[0]
     Http(member.client_port).enable_auth()
     browser.open(f"http://{REMOTE_HOST}:{member.client_port}")
     browser.wait_text("Your password is sent unencrypted.")

@@ -62,7 +62,7 @@ def test_counted_steps_show_pauses_and_bounds(browser: Browser, member: Node, ad
 def test_alarms_are_the_first_thing_on_every_page(
     browser: Browser, make_cluster: MakeCluster, address_of: AddressOf
 ) -> None:
-    member = make_cluster(1, "--cors=none", "--quota-backend-bytes=1000000").nodes[0]
+    member = make_cluster(1, "--quota-backend-bytes=1000000").nodes[0]
     client, put = Http(member.client_port), {"key": encode("k"), "value": encode("x" * 20_000)}
     wait_for("a full quota", lambda: "space exceeded" in error_of(client, "KV/Put", put), 30)
     waiting = Job(member, "train", 2).join(["a"])
@@ -91,7 +91,7 @@ def test_alarms_are_the_first_thing_on_every_page(
 def test_a_tab_that_is_opened_without_a_quorum_shows_the_last_known_state(
     browser: Browser, make_cluster: MakeCluster, address_of: AddressOf
 ) -> None:
-    cluster = make_cluster(3, "--cors=none")
+    cluster = make_cluster(3)
     member, *others = cluster.nodes
     wait_for_newest_version(member)
     job = Job(member, "train", 1).join(["a"]).begin_round()

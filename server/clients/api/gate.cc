@@ -74,8 +74,7 @@ class Gate::GuardedRoute final : public Handler {
       : gate_(gate),
         permission_(route.permission),
         handler_(std::move(route.handler)),
-        without_login_(std::move(route.without_login)),
-        login_advice_(route.login_advice) {
+        without_login_(std::move(route.without_login)) {
     for (const char* method : {"GET ", "PUT ", "POST ", "DELETE ", "HEAD ", "OTHER "})
       names_.push_back(method + (route.prefix.empty() ? "(unknown path)" : route.prefix));
   }
@@ -94,8 +93,7 @@ class Gate::GuardedRoute final : public Handler {
     const auto decided = [this, request, &responder, audited](const Admission& done, const Status& decision) {
       if (audited) audited->set_user(current_policy(gate_.backend_), responder.caller(), done);
       responder.count_as(name_of(request.method), request.target.size() + request.body.size());
-      if (!decision.is_ok())
-        return respond_v2_refusal(responder, decision, gate_.backend_.cluster_id(), login_advice_);
+      if (!decision.is_ok()) return respond_v2_refusal(responder, decision, gate_.backend_.cluster_id());
       handler_->handle(request, responder);
     };
     if (is_admitted) return decided(admission, Status::ok());
@@ -129,7 +127,6 @@ class Gate::GuardedRoute final : public Handler {
   const RoutePermission permission_;
   const std::unique_ptr<Handler> handler_;
   const std::unique_ptr<Handler> without_login_;
-  const std::string_view login_advice_;
   std::vector<std::string> names_;  ///< Among the busiest clients, by HTTP method.
 };
 

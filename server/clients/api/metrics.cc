@@ -188,6 +188,7 @@ void append_store(MetricsPage& page, const ClusterView& view) {
   // Zabbix's template reads this name, which etcd 3.5 has too.
   page.counter("etcd_debugging_mvcc_range_total", double(store.ranges), "The older name of etcd_mvcc_range_total.");
   page.counter("etcd_debugging_mvcc_db_compaction_keys_total", double(store.compacted_rows), "Old versions of keys that compactions have deleted.");
+  page.gauge("etcd_debugging_mvcc_db_compaction_last", double(store.compacted_unix_ns) / 1e9, "The Unix time of the last compaction. It is 0 after a start.");
   page.gauge("etcd_debugging_mvcc_keys_total", double(store.keys), "Keys that exist.");
   page.gauge("etcd_debugging_mvcc_current_revision", double(store.revision), "The current revision of the store.");
   page.gauge("etcd_debugging_mvcc_compact_revision", double(store.compacted), "The revision of the last compaction.");

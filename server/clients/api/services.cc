@@ -33,6 +33,11 @@ void add_closed(Router& router, std::initializer_list<const char*> prefixes, std
   for (const char* prefix : prefixes) router.add(prefix, Permission::kOpen, std::make_unique<ClosedHandler>(why));
 }
 
+void add_metrics(Router& router, const Options& options, Backend& backend, const RpcTable& rpcs, HttpCounters& counters) {
+  const auto handler = [&](MetricsHandler::Scope scope) { return std::make_unique<MetricsHandler>(backend, counters, rpcs, options.etcd_version, scope); };
+  router.add({"/metrics", Permission::kUser, handler(MetricsHandler::Scope::kOfCaller), true, handler(MetricsHandler::Scope::kPublic)});
+}
+
 void add_probes(Router& router, const Options& options, Backend& backend, HttpCounters& counters) {
   using enum Permission;
   router.add_page("/version", kOpen, std::make_unique<VersionHandler>(options.etcd_version));
@@ -52,7 +57,7 @@ void add_services(Router& router, const Options& options, Backend& backend, cons
                   "404 Not Found: this member serves neither the JSON gateway nor the web console, which needs it. Use gRPC, or start the member "
                   "without --enable-grpc-gateway=false.\n");
   add_probes(router, options, backend, counters);
-  router.add_page("/metrics", kUser, std::make_unique<MetricsHandler>(backend, counters, rpcs, options.etcd_version));
+  add_metrics(router, options, backend, rpcs, counters);
   router.add_page("/debug/vars", kUser, std::make_unique<DebugVarsHandler>(backend));
   router.add("", kOpen, std::make_unique<ElsewhereHandler>());
   router.add_page("/", kUser, std::make_unique<FrontPageHandler>(backend, options.serves_v2, options.etcd_version));
@@ -60,10 +65,7 @@ void add_services(Router& router, const Options& options, Backend& backend, cons
 
 void add_status_services(Router& router, const Options& options, Backend& backend, const RpcTable& rpcs, HttpCounters& counters) {
   add_probes(router, options, backend, counters);
-  Router::Route metrics{"/metrics", Permission::kUser, std::make_unique<MetricsHandler>(backend, counters, rpcs, options.etcd_version), true};
-  if (options.anonymous_metrics) metrics.without_login = std::make_unique<MetricsHandler>(backend, counters, rpcs, options.etcd_version, MetricsHandler::Scope::kOnlyMember);
-  else metrics.login_advice = "log in as any user, or start the member with --anonymous-metrics";
-  router.add(std::move(metrics));
+  add_metrics(router, options, backend, rpcs, counters);
 }
 
 }  // namespace rallypoint::server

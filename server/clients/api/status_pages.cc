@@ -46,7 +46,7 @@ void MetricsHandler::handle(const HttpRequest& request, Responder& responder) co
   if (!request.is_get()) return respond_method_not_allowed(responder, kReadOnly);
   std::string& body = responder.scratch();
   append_metrics(body, backend_.cluster_view(), counters_, rpcs_, etcd_version_);
-  if (scope_ == Scope::kAll) backend_.append_service_metrics(body, responder.caller());
+  backend_.append_service_metrics(body, scope_ == Scope::kOfCaller ? std::optional(responder.caller()) : std::nullopt);
   responder.respond(ResponseHead(200, "text/plain; version=0.0.4; charset=utf-8"), body);
 }
 

@@ -20,8 +20,8 @@ class VersionHandler final : public Handler {
 
 class MetricsHandler final : public Handler {
  public:
-  enum class Scope : uint8_t { kAll, kOnlyMember };  ///< The member's series name no job, user or prefix.
-  MetricsHandler(const Backend& backend, const HttpCounters& counters, const RpcTable& rpcs, std::string etcd_version, Scope scope = Scope::kAll)
+  enum class Scope : uint8_t { kOfCaller, kPublic };  ///< The public series name no job, user or key.
+  MetricsHandler(const Backend& backend, const HttpCounters& counters, const RpcTable& rpcs, std::string etcd_version, Scope scope)
       : backend_(backend), counters_(counters), rpcs_(rpcs), etcd_version_(std::move(etcd_version)), scope_(scope) {}
   void handle(const HttpRequest& request, Responder& responder) const override;
 

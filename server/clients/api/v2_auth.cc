@@ -132,13 +132,9 @@ v2::Error insufficient_credentials() {
   return {110, "Insufficient credentials", 0};
 }
 
-void respond_v2_refusal(Responder& responder, const Status& status, uint64_t cluster_id,
-                        std::string_view login_advice) {
-  if (is_auth_refusal(status)) {
-    v2::Error error = insufficient_credentials();
-    if (!login_advice.empty()) error.cause.append("; ").append(login_advice);
-    return respond_auth_json(responder, 401, encode_error(error), cluster_id);
-  }
+void respond_v2_refusal(Responder& responder, const Status& status, uint64_t cluster_id) {
+  if (is_auth_refusal(status))
+    return respond_auth_json(responder, 401, encode_error(insufficient_credentials()), cluster_id);
   int http_status = v3::http_status_of(status.code());
   if (status.code() == Code::kFailedPrecondition) http_status = 409;
   if (status.reason() == Reason::kUserNotFound || status.reason() == Reason::kRoleNotFound) http_status = 404;

@@ -26,7 +26,6 @@ bool is_auth_refusal(const Status& status);
 /// What the v2 API answers to all of these.
 v2::Error insufficient_credentials();
 /// Answers with 401 and that error, or with the message and the HTTP status of any other failure.
-void respond_v2_refusal(Responder& responder, const Status& status, uint64_t cluster_id,
-                        std::string_view login_advice = {});
+void respond_v2_refusal(Responder& responder, const Status& status, uint64_t cluster_id);
 
 }  // namespace rallypoint::server

@@ -13,6 +13,7 @@
 #include <map>
 
 #include "raft/base/descriptor_shares.h"
+#include "raft/base/url_text.h"
 #include "server/clients/api/gate.h"
 #include "server/clients/api/cluster/services.h"
 #include "server/clients/api/services.h"
@@ -37,6 +38,8 @@ static WebGuard web_guard_from(const Options& options) {
   for (const auto* urls : {&options.listen_client_urls, &options.listen_client_http_urls, &options.advertise_client_urls, &options.listen_metrics_urls})
     for (const Url& url : *urls)
       if (!url.is_unix()) settings.own_hosts.push_back(url.host);
+  const auto is_local = [](const Url& url) { return url.is_unix() || url_text::is_loopback_host(url.host); };
+  settings.is_only_on_loopback = std::ranges::all_of(options.listen_client_urls, is_local) && std::ranges::all_of(options.listen_client_http_urls, is_local);
   boost::system::error_code ignored;
   settings.own_hosts.push_back(asio::ip::host_name(ignored));
   return WebGuard(settings);

@@ -77,7 +77,7 @@ class Http1Session final : public Connection, public Responder {
 
   // output
   void write_head(const ResponseHead& head, std::optional<size_t> body_bytes);
-  [[nodiscard]] WebGuard::Request web_request() const { return request_.for_guard(stream_.tls() != nullptr); }
+  [[nodiscard]] WebGuard::Request web_request() const { return request_.for_guard(stream_.tls() != nullptr, peer().address); }
   void flush();
   void write();
   [[nodiscard]] bool is_stalled();

@@ -40,7 +40,8 @@ void GrpcCore::begin_grpc(GrpcCall& call) {
     const WebGuard& guard = site_->loop.limits().web;
     const WebGuard::Request page{
         call.metadata("origin"),
-        head_.authority.empty() ? call.metadata("host") : std::string_view(head_.authority), site_->is_tls};
+        head_.authority.empty() ? call.metadata("host") : std::string_view(head_.authority), site_->is_tls,
+        call.peer().address};
     if (const auto refusal = refusal_by(guard, page))
       return call.finish({Code::kPermissionDenied, refusal->text});
     call.is_from_foreign_page_ = !guard.trusts_origin(page);

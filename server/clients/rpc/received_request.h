@@ -39,7 +39,9 @@ struct ReceivedRequest {
 
   /// Keeps the field if a handler may ask for it. The name may have any case.
   void add_field(std::string_view name, std::string_view value);
-  [[nodiscard]] WebGuard::Request for_guard(bool is_tls) const { return {origin, host, is_tls}; }
+  [[nodiscard]] WebGuard::Request for_guard(bool is_tls, std::string_view client) const {
+    return {origin, host, is_tls, client};
+  }
   /// Gives the complete request to its handler. It must not change until it is answered.
   void serve(const Router& router, Responder& responder);
 };

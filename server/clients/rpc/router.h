@@ -30,7 +30,6 @@ class Router {
     bool is_page;
     /// If it is set, it serves the requests without a password or token that `permission` does not admit.
     std::unique_ptr<Handler> without_login = nullptr;
-    std::string_view login_advice = {};  ///< It is added to the text of a 401.
   };
 
   void add(Route route);

@@ -6,6 +6,7 @@
 #include <cctype>
 
 #include "raft/base/host_port.h"
+#include "raft/base/url_text.h"
 
 namespace rallypoint::server {
 namespace {
@@ -44,7 +45,12 @@ bool is_literal_address(const std::string& host) {
 }  // namespace
 
 WebGuard::WebGuard(const Settings& settings)
-    : hosts_{"localhost"}, checks_hosts_(!settings.listed_hosts.empty()) {
+    : hosts_{"localhost", "localhost.localdomain", "ip6-localhost"},
+      allows_all_origins_(std::ranges::contains(settings.origins, "*")) {
+  if (settings.listed_hosts.empty())
+    host_check_ = settings.is_only_on_loopback ? HostCheck::kOfLocalClients : HostCheck::kNone;
+  else
+    host_check_ = std::ranges::contains(settings.listed_hosts, "*") ? HostCheck::kNone : HostCheck::kOfAll;
   // A word without a scheme, such as "none", matches no origin that a browser sends.
   for (const std::string& origin : settings.origins) origins_.push_back(parse_web_address(origin).origin());
   for (const std::string& host : settings.listed_hosts) hosts_.push_back(parse_web_address(host).host);
@@ -54,7 +60,14 @@ WebGuard::WebGuard(const Settings& settings)
 bool WebGuard::is_own_host(const Request& request) const {
   if (request.is_tls) return true;  // The browser has checked the name against the certificate.
   const std::string host = parse_web_address(request.host).host;
-  return is_literal_address(host) || std::ranges::count(hosts_, host) != 0;
+  // No DNS server is asked for a name below localhost (RFC 6761 6.3).
+  return is_literal_address(host) || host.ends_with(".localhost") || std::ranges::contains(hosts_, host);
+}
+
+bool WebGuard::allows_host(const Request& request) const {
+  const bool is_checked = host_check_ == HostCheck::kOfAll || (host_check_ == HostCheck::kOfLocalClients &&
+                                                               url_text::is_loopback_host(request.client));
+  return !is_checked || request.host.empty() || is_own_host(request);
 }
 
 bool WebGuard::trusts_origin(const Request& request) const {

@@ -39,12 +39,8 @@ void exact_text(const GivenOption& given, std::string& out);
 void list(const GivenOption& given, std::vector<std::string>& out);
 void urls(const GivenOption& given, std::vector<Url>& out);
 
-/// The result is empty if all are allowed. So a list without items becomes `nothing`, which allows no more.
-struct AllowList {
-  const char* nothing;
-  void operator()(const GivenOption& given, std::vector<std::string>& out) const;
-};
-
+/// A list without items allows only the names that are always served.
+void host_names(const GivenOption& given, std::vector<std::string>& out);
 void peer_urls(const GivenOption& given, std::vector<Url>& out);
 void tcpstore_urls(const GivenOption& given, std::vector<TcpStoreUrl>& out);
 void members(const GivenOption& given, std::vector<InitialMember>& out);

@@ -136,10 +136,6 @@ void check_service_options(const OptionReading& reading) {
   const auto closes = [&](const std::string& option) {
     return closes_service(option, text_value(reading.values, option));
   };
-  if (options.anonymous_metrics && options.listen_metrics_urls.empty())
-    reading.warnings.emplace_back(
-        "--anonymous-metrics has no effect, because it opens only --listen-metrics-urls; set that option "
-        "too");
   if (options.serves_v2 && closes("v2-deprecation"))
     reading.warnings.emplace_back(
         "--v2-deprecation is ignored, because --enable-v2 asks for the v2 API; remove one of them");

@@ -105,7 +105,6 @@ struct Options {
   uint64_t watch_progress_notify_ms = 0;     ///< between progress notes of a quiet watch
   bool extensive_metrics = false;            ///< besides, how long each RPC takes
   std::vector<Url> listen_metrics_urls;      ///< besides listen_client_urls; default: none
-  bool anonymous_metrics = false;            ///< those URLs serve the member's series without a login
   bool serves_gateway = false;               ///< the JSON gateway, which the web console needs
   bool serves_v2 = false;
   bool adds_learners = false;                ///< false with --max-learners=0
@@ -113,8 +112,8 @@ struct Options {
   bool keep_store_keys = false;              ///< keys in the worker store of attempt 0 last until they are cleared
   Compat compat = {};
   std::string etcd_version = kEtcdVersion;   ///< that this member reports
-  std::vector<std::string> cors;             ///< origins whose pages may call from a browser; empty = all
-  std::vector<std::string> host_whitelist;   ///< further names under which plain HTTP is served; empty = all
+  std::vector<std::string> cors;             ///< origins whose pages may call from a browser; "*" = all
+  std::vector<std::string> host_whitelist;   ///< further names under which plain HTTP is served; "*" = all
   uint64_t max_concurrent_streams = 0;       ///< gRPC calls at a time on one connection
   uint64_t grpc_keepalive_interval_ms = 0;   ///< of silence before a gRPC client is pinged; 0 = never
   uint64_t grpc_keepalive_timeout_ms = 0;    ///< for its answer

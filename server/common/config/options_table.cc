@@ -58,9 +58,6 @@ void add_supported_options(std::vector<OptionRow>& table) {
      "Additional URLs for clients, which are not advertised. Every client URL serves both HTTP and gRPC."},
     {"listen-metrics-urls", "URLS", INTO(listen_metrics_urls, urls), {},
      "Additional URLs that serve only /metrics, /health, /livez and /readyz."},
-    {"anonymous-metrics", "", INTO(anonymous_metrics, flag), {},
-     "listen-metrics-urls serve this member's series without a login. Those of jobs and quotas still need "
-     "one."},
     {"listen-tcpstore-urls", "RUN=URL,...", INTO(listen_tcpstore_urls, tcpstore_urls), {},
      "Ports for PyTorch's TCPStore protocol, each for the worker store of one run. A URL is tcp://HOST:PORT "
      "or tls://HOST:PORT. tcp+strict:// refuses PyTorch before 2.2. The protocol itself has no "
@@ -68,12 +65,13 @@ void add_supported_options(std::vector<OptionRow>& table) {
     {"metrics", "basic|extensive", INTO(extensive_metrics, metrics_level), {"basic"},
      "With extensive, /metrics also reports the duration of calls (grpc_server_handling_seconds).",
      kDropsEmptyFlag},
-    {"cors", "ORIGINS", INTO(cors, AllowList{.nothing = "none"}), {"*"},
-     "The origins whose web pages may call this member, such as https://ops.example.com, or none. The "
+    {"cors", "ORIGINS", INTO(cors, list), {"none"},
+     "The origins whose web pages may call this member, such as https://ops.example.com, or * for all. The "
      "member's own console always may.", kSecurity},
-    {"host-whitelist", "NAMES", INTO(host_whitelist, AllowList{.nothing = "localhost"}), {"*"},
-     "The host names under which this member serves HTTP without TLS. IP addresses, localhost, the "
-     "machine's name and the names in the member's client URLs are always served.", kSecurity},
+    {"host-whitelist", "NAMES", INTO(host_whitelist, host_names), {},
+     "The host names under which this member serves HTTP without TLS, or * for all. IP addresses, localhost, "
+     "the machine's name and the names in the member's client URLs are always served. Without this option, "
+     "other names are served only by a member that listens beyond loopback.", kSecurity},
     {"keep-store-keys", "", INTO(keep_store_keys, flag), {},
      "This member writes keep into each command for the worker store of attempt 0, so that those keys last "
      "until they are cleared, as in release 0.1.0."},
@@ -358,6 +356,7 @@ void add_other_etcd_options(std::vector<OptionRow>& table) {
       {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy", "discovery-token",
        "discovery-endpoints"});
   // Existing deployments set these, so they must not stop a member.
+  add(kIgnored, "", "/metrics always serves the series that name no job, user or key", {"anonymous-metrics"});
   add(kIgnored, "VALUE", "this process is always a member, never a proxy", {"proxy"});
   add(kIgnored, "", "a change of the members that would lose the quorum is always refused",
       {"strict-reconfig-check"});

@@ -40,10 +40,9 @@ void urls(const GivenOption& given, std::vector<Url>& out) {
     given.fail("no URL given; write e.g. --" + given.name + "=http://127.0.0.1:2379");
 }
 
-void AllowList::operator()(const GivenOption& given, std::vector<std::string>& out) const {
+void host_names(const GivenOption& given, std::vector<std::string>& out) {
   list(given, out);
-  if (out.empty() && !given.text.empty()) out = {nothing};
-  if (std::ranges::count(out, "*") != 0) out.clear();
+  if (out.empty() && !given.text.empty()) out = {"localhost"};
 }
 
 void peer_urls(const GivenOption& given, std::vector<Url>& out) {

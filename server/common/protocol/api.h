@@ -229,6 +229,7 @@ struct StoreView {
   uint64_t leases_granted = 0, leases_revoked = 0, leases_expired = 0, leases_renewed = 0;
   uint64_t watchers = 0, slow_watchers = 0, watch_streams = 0, events = 0;  ///< sent to watchers
   uint64_t pending_events = 0, compacted_rows = 0;
+  int64_t compacted_unix_ns = 0;  ///< It is 0 until this process sees a compaction.
 };
 
 /// What only the member's files tell. It is up to a few seconds old.
@@ -356,8 +357,9 @@ class Backend {
   [[nodiscard]] virtual Result<Bytes> read_series(auth::Caller /*caller*/, std::string_view /*request*/) const {
     return Status(Code::kUnimplemented, "rallypoint: this server keeps no time series");
   }
-  /// Appends the lines of /metrics about limits and about the service, as far as the caller may read them.
-  virtual void append_service_metrics(std::string& /*out*/, auth::Caller /*caller*/) const {}
+  /// Appends the lines of /metrics about limits and about the service, as far as the caller may read them. Without
+  /// a caller they name no job or key, even while the member does not know yet whether there are users.
+  virtual void append_service_metrics(std::string& /*out*/, std::optional<auth::Caller> /*caller*/) const {}
   /// Cheap enough for one call per status request, not per key request.
   [[nodiscard]] virtual ClusterView cluster_view() const = 0;
   /// It is in every answer of the keys API. It is 0 while the member has no identity, and constant afterwards.

@@ -78,8 +78,10 @@ class Node final : public Backend, public TransportHandler {
   [[nodiscard]] Result<Bytes> read_series(auth::Caller caller, std::string_view request) const override {
     return member_->loop().monitor().read_series(*auth_policy(), caller, request);
   }
-  void append_service_metrics(std::string& out, auth::Caller caller) const override {
-    member_->loop().monitor().append_metrics(out, *auth_policy(), caller);
+  void append_service_metrics(std::string& out, std::optional<auth::Caller> caller) const override {
+    const auto& monitor = member_->loop().monitor();
+    if (caller) return monitor.append_metrics(out, *auth_policy(), *caller);
+    monitor.append_metrics(out, auth::Policy{.enabled = true}, auth::Caller::kAnonymous);
   }
 
  private:

@@ -22,12 +22,6 @@ std::string state_label(v1::JobState state) {
   return "state=\"" + name + '"';
 }
 
-bool may_read_all_jobs(const auth::Policy& policy, auth::Caller caller) {
-  std::string end(auth::kJobsPrefix);
-  ++end.back();
-  return policy.check_range(caller, auth::Access::kRead, auth::kJobsPrefix, end).is_ok();
-}
-
 void append_job_totals(MetricsPage& page, const JobCensus& census) {
   page.describe("rallypoint_jobs", "gauge", "Jobs by state. Ended jobs count until they are forgotten.");
   for (int state = v1::JOB_QUEUED; state <= v1::JobState_MAX; ++state)
@@ -100,7 +94,7 @@ void append_lost_time(MetricsPage& page, const std::string& run, const rendezvou
 void append_job_census(std::string& out, const JobCensus& census, const auth::Policy& policy,
                        auth::Caller caller) {
   MetricsPage page(out);
-  if (may_read_all_jobs(policy, caller)) append_job_totals(page, census);
+  append_job_totals(page, census);
   std::vector<std::pair<std::string, const JobFigures*>> jobs;  // with their labels
   for (const auto& [id, figures] : census.measured)
     if (policy.check_run(caller, auth::Access::kRead, id).is_ok()) jobs.emplace_back(run_label(id), &figures);

@@ -33,7 +33,7 @@ def test_a_held_call_ends_with_its_answer_its_deadline_or_its_client(cluster):
     # A client that is gone takes nothing out of a queue.
     gone = socket.create_connection(("127.0.0.1", held.client_port))
     body = b'{"run":"job","operation":"STORE_QUEUE_POP","keys":["cQ=="]}'
-    gone.sendall(b"POST /rallypoint/v1/store/call HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+    gone.sendall(b"POST /rallypoint/v1/store/call HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
     time.sleep(0.2)
     assert not answers
     gone.close()

@@ -341,7 +341,7 @@ def test_thousands_of_idle_and_half_open_connections_harm_nobody(make_cluster, f
     # The kinds of half a beginning: nothing, a preface, half of one, half of headers in both protocols.
     greeting = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
     settings = b"\0\0\0\4\0\0\0\0\0"
-    halves = (b"", greeting, greeting[:10], b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\n", greeting + settings + b"\0\0\x80\1\4\0\0\0\1\x83")
+    halves = (b"", greeting, greeting[:10], b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\n", greeting + settings + b"\0\0\x80\1\4\0\0\0\1\x83")
     held = []
     try:
         for number in range(count):

@@ -15,18 +15,19 @@ def ask(port: int, method: str, path: str, body: Any = None, **headers: str) -> 
 
 
 def test_a_foreign_page_can_neither_write_nor_read(make_cluster: Any) -> None:
-    for origins in ("none", "https://ops.example/"):
-        port = make_cluster(1, f"--cors={origins}").nodes[0].client_port
+    for origins in ((), ("--cors=none",), ("--cors=https://ops.example/",)):
+        port = make_cluster(1, *origins).nodes[0].client_port
         for method, path in [("POST", "/v3/kv/put"), ("PUT", "/v2/keys/k?value=v"), ("GET", "/v2/keys")]:
             status, _, text = ask(port, method, path, PUT, Origin="http://hostile.example", Content_Type="text/plain")
             assert status == 403 and b"option cors" in text
         rebound = f"hostile.example:{port}"
-        assert ask(port, "POST", "/v3/kv/put", PUT, Origin=f"http://{rebound}", Host=rebound)[0] == 403
+        assert ask(port, "POST", "/v3/kv/put", PUT, Origin=f"http://{rebound}", Host=rebound)[0] == 421
+        assert ask(port, "GET", "/v2/keys", Host=rebound)[0] == 421
         assert "kvs" not in Http(port).call("KV/Range", {"key": PUT["key"]})
         assert ask(port, "GET", "/v2/keys/k")[0] == 404
         assert ask(port, "POST", "/v3/kv/put", PUT, Origin=f"http://127.0.0.1:{port}")[0] == 200
         listed = ask(port, "POST", "/v3/kv/put", PUT, Origin="https://ops.example")[0]
-        assert listed == (403 if origins == "none" else 200)
+        assert listed == (200 if "ops.example" in str(origins) else 403)
 
 
 def test_only_listed_names_are_served(make_cluster: Any) -> None:

@@ -31,7 +31,7 @@ def test_the_gateway_and_the_v2_api_can_be_closed(make_cluster: MakeCluster) -> 
     assert "too many learner" in cli("member", "add", "b", "--learner", f"--peer-urls={node.peer_url[:-1]}")[2]
 
 
-def test_a_metrics_port_gives_the_members_series_without_a_login(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_series_that_name_no_job_or_key_need_no_login(make_cluster: MakeCluster, tmp_path: Path) -> None:
     (tmp_path / "root").write_text("root-password")
     (port,) = free_ports(1)
     options = [f"--listen-metrics-urls=http://127.0.0.1:{port}", f"--root-password-file={tmp_path}/root"]
@@ -39,17 +39,14 @@ def test_a_metrics_port_gives_the_members_series_without_a_login(make_cluster: M
     node, login = cluster.nodes[0], basic("root", "root-password")
     Cli(cluster.binary, node.client_url).ok("--user=root:root-password", "quota", "set", "/canary/", "--keys=10")
     Grpc(node.client_port, login).call("KV/Put", {"key": encode("/canary/k")})
-    refusal = Http(port).request("GET", "/metrics")
-    assert (refusal.status, refusal.json["errorCode"]) == (401, 110) and b"--anonymous-metrics" in refusal.body
-
-    node.terminate()
-    node.more_arguments = ["--anonymous-metrics"]
-    node.start().wait_healthy()
-    wait_for("the quota's series", lambda: b"canary" in Http(port, login).request("GET", "/metrics").body, 10)
-    for answer in (Http(port).request("GET", "/metrics"), Http2Client(port).ask("GET", "/metrics")):
-        assert b"\netcd_server_has_leader 1\n" in answer.body
-        assert b"canary" not in answer.body and b"rallypoint_job" not in answer.body
+    Grpc(node.client_port, login).call("Jobs/Submit", {"id": "canary"})
+    for name in (b'prefix="/canary/"', b'rallypoint_jobs{state="queued"} 1'):
+        wait_for("the series", lambda name=name: name in Http(port, login).request("GET", "/metrics").body, 10)
+    pages = Http(port).request("GET", "/metrics"), Http2Client(port).ask("GET", "/metrics"), node.get("/metrics")
+    for answer in pages:
+        assert b"\netcd_server_has_leader 1\n" in answer.body and b'rallypoint_jobs{state="queued"} 1' in answer.body
+        assert b"rallypoint_capacity_used{" in answer.body and b"canary" not in answer.body
     assert Http(port, basic("root", "wrong")).request("GET", "/metrics").status == 401
-    assert {node.get(path).status for path in ("/metrics", "/debug/vars")} == {401}
+    assert node.get("/debug/vars").status == 401
     variables = Http(node.client_port, login).request("GET", "/debug/vars").json
     assert variables["raft.status"]["raftState"] == "StateLeader" and "cmdline" not in variables

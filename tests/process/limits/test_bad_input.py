@@ -37,13 +37,13 @@ FORM = b"Content-Type: application/x-www-form-urlencoded\r\n"  # without it etcd
 
 MALFORMED = [
     b"\r\n\r\n\r\n", b"GET\r\n\r\n", b"GET / HTTP/9.9\r\n\r\n", b"\x00\x01\x02\x03" * 50, b"GET /v2/keys/\x00 HTTP/1.1\r\n\r\n",
-    b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\n" + FORM + b"Content-Length: -5\r\n\r\n",
-    b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\n" + FORM + b"Content-Length: 99999999999999999999\r\n\r\nx",
-    b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\n" + FORM + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nvalue",
-    b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\n" + FORM + b"Transfer-Encoding: chunked\r\n\r\nzz\r\n",
-    b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\n" + FORM + b"Transfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\nx",
-    b"GET /v2/keys/%zz HTTP/1.1\r\nHost: x\r\n\r\n", b"GET /v2/keys/" + b"a" * 100000 + b" HTTP/1.1\r\nHost: x\r\n\r\n",
-    b"GET http:///// HTTP/1.1\r\nHost: x\r\n\r\n", b"OPTIONS * HTTP/1.1\r\nHost: x\r\n\r\n",
+    b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n" + FORM + b"Content-Length: -5\r\n\r\n",
+    b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n" + FORM + b"Content-Length: 99999999999999999999\r\n\r\nx",
+    b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n" + FORM + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nvalue",
+    b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n" + FORM + b"Transfer-Encoding: chunked\r\n\r\nzz\r\n",
+    b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n" + FORM + b"Transfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\nx",
+    b"GET /v2/keys/%zz HTTP/1.1\r\nHost: localhost\r\n\r\n", b"GET /v2/keys/" + b"a" * 100000 + b" HTTP/1.1\r\nHost: localhost\r\n\r\n",
+    b"GET http:///// HTTP/1.1\r\nHost: localhost\r\n\r\n", b"OPTIONS * HTTP/1.1\r\nHost: localhost\r\n\r\n",
     b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(200),  # a TLS hello on the plain port
     b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 255, 99, 0, 0, 0, 0, 1]) + bytes(300),  # HTTP/2 with a bad frame
 ]
@@ -64,7 +64,7 @@ def test_headers_without_end_are_cut(make_cluster):
     sent = 0
     with socket.create_connection(("127.0.0.1", cluster.nodes[0].client_port), timeout=10) as connection:
         try:
-            connection.sendall(b"GET /v2/keys/a HTTP/1.1\r\nHost: x\r\n")
+            connection.sendall(b"GET /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n")
             for number in range(1000):
                 line = b"X-%d: " % number + b"a" * 65536 + b"\r\n"
                 connection.sendall(line)
@@ -98,9 +98,9 @@ def test_half_open_and_half_sent_connections_delay_nobody(make_cluster):
     for number in range(300):
         connection = socket.create_connection(("127.0.0.1", port), timeout=5)
         if number % 3 == 1:
-            connection.sendall(b"PUT /v2/keys/half HTTP/1.1\r\nHost: x\r\nContent-Le")
+            connection.sendall(b"PUT /v2/keys/half HTTP/1.1\r\nHost: localhost\r\nContent-Le")
         if number % 3 == 2:
-            connection.sendall(b"PUT /v2/keys/half HTTP/1.1\r\nHost: x\r\n" + FORM + b"Content-Length: 100\r\n\r\nvalue=")
+            connection.sendall(b"PUT /v2/keys/half HTTP/1.1\r\nHost: localhost\r\n" + FORM + b"Content-Length: 100\r\n\r\nvalue=")
         held.append(connection)
     check_fine(cluster)
     assert cluster.nodes[0].read("/half").status == 404
@@ -119,7 +119,7 @@ def test_abandoned_watches_are_freed(make_cluster):
         held = []
         for _ in range(100):
             connection = socket.create_connection(("127.0.0.1", node.client_port), timeout=5)
-            connection.sendall(b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: x\r\n\r\n")
+            connection.sendall(b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
             held.append(connection)
         for connection in held:
             assert b"200 OK" in connection.recv(4096), "the headers of a watch come at once"
@@ -136,7 +136,7 @@ def test_garbage_on_the_peer_port_does_no_harm(make_cluster):
     leader = cluster.leader()
     term = leader.read("/x").headers.get("X-Raft-Term")
     for node in cluster.nodes:
-        for data in [os.urandom(4096), bytes(65536), b"\xff" * 65536, b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n",
+        for data in [os.urandom(4096), bytes(65536), b"\xff" * 65536, b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n",
                      b"\x00\x00\x00\x10" + os.urandom(16), b"\x7f\xff\xff\xff" + bytes(1000), b"x"]:
             send_raw(node.peer_port, data, seconds=0.5)
         held = [socket.create_connection(("127.0.0.1", node.peer_port), timeout=5) for _ in range(100)]

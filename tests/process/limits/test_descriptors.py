@@ -72,7 +72,7 @@ def test_idle_clients_do_not_take_the_descriptors_that_the_data_needs(make_clust
     body = b"value=" + b"x" * 60000
     for number in range(1000):  # 60 MB: the engine writes several files, and merges them
         first.sendall(
-            b"PUT /v2/keys/k%d HTTP/1.1\r\nHost: x\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: %d\r\n\r\n%s"
+            b"PUT /v2/keys/k%d HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: %d\r\n\r\n%s"
             % (number, len(body), body)
         )
         answer = b""

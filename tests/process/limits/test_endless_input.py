@@ -93,8 +93,8 @@ def check_bounded(pid: int, connection: socket.socket, pieces: Iterable[bytes], 
 
 # ---- HTTP/1.1, and the JSON gateway ----
 
-GET = b"GET /version HTTP/1.1\r\nHost: x\r\n"
-CHUNKED = b"POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+GET = b"GET /version HTTP/1.1\r\nHost: localhost\r\n"
+CHUNKED = b"POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
 HTTP1 = {
     "blank lines": (b"", b"\r\n"),
     "method": (b"", b"A"),
@@ -142,7 +142,7 @@ def test_an_empty_chunked_body_that_is_cut_does_no_harm(member: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    "start", [b"", b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: x\r\n\r\n"], ids=["unread", "behind a watch"]
+    "start", [b"", b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n"], ids=["unread", "behind a watch"]
 )
 def test_pipelined_requests_are_not_kept(member: Any, start: bytes) -> None:
     with connect(member.client_port) as connection:

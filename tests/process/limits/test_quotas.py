@@ -116,7 +116,7 @@ def test_users_see_only_their_own_quotas(make_cluster: MakeCluster) -> None:
     assert b'rallypoint_capacity_limit{resource="run_tokens"} 20000\n' in metrics.request("GET", "/metrics").body
     page = ann.request("GET", "/metrics").body
     assert b'rallypoint_quota_used{prefix="/a/b/\\"c",resource="keys"} 0\n' in page
-    assert b"/secret/" not in page and b"rallypoint_capacity_used{" not in page
+    assert b"/secret/" not in page
 
 
 def test_a_restored_backup_has_the_quotas_and_their_use(make_cluster: MakeCluster, tmp_path: Path) -> None:

@@ -94,7 +94,7 @@ def test_enabling_ends_what_was_opened_before(make_cluster: Any) -> None:
         store.add("n", 1)
     queue = {"key": encode("/a/lock/"), "range_end": encode("/a/lock0")}
     wait_for("the waiter has left the lock's queue", lambda: root.call("KV/Range", queue)["count"] == "1", 5)
-    assert [Http(metrics_port).request("GET", path).status for path in ("/metrics", "/livez")] == [401, 200]
+    assert [Http(metrics_port).request("GET", path).status for path in ("/metrics", "/livez")] == [200, 200]
     assert Http(metrics_port, root.credentials).request("GET", "/metrics").status == 200
 
 
@@ -206,7 +206,7 @@ def test_bad_input_gets_a_clear_error(make_cluster: Any) -> None:
 
 
 def test_a_page_of_another_site_cannot_use_a_saved_password(make_cluster: Any) -> None:
-    for options, status in (([], 400), (["--cors=*"], 400), (["--cors=http://page"], 200)):
+    for options, status in (([], 403), (["--cors=*"], 400), (["--cors=http://page"], 200)):
         _, root = start(make_cluster, *options)
         assert root.request("POST", "/v3/kv/put", KEY, Origin="http://page").status == status
 

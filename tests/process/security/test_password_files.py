@@ -102,7 +102,7 @@ def test_a_running_cluster_gets_users_and_the_metrics_user_reads_only_jobs(
     node.more_arguments = ["--root-password-file", str(password), "--metrics-password-file", str(tmp_path / "metrics")]
     node.start().wait_healthy()
     root, metrics = log_in(node, "root:first word"), log_in(node, "metrics:scrape")
-    assert node.get("/metrics").status == 401
+    assert node.get("/debug/vars").status == 401
     subprocess.run(
         ["curl", "-fsS", "-o", "/dev/null", "-u", "metrics:scrape", f"{node.client_url}/metrics"], check=True
     )

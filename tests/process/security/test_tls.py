@@ -72,7 +72,7 @@ def test_values_pass_all_protocols_also_when_the_socket_is_full(member: Any, siz
     calls = [grpc.start("/etcdserverpb.KV/Range", field(1, "big")) for _ in range(8)]
     assert member.put("/big", value).value == value
     pipeline = connect(member)
-    pipeline.sendall(b"GET /v2/keys/big HTTP/1.1\r\nHost: x\r\n\r\n" * 7 + b"GET /v2/keys/big HTTP/1.0\r\n\r\n")
+    pipeline.sendall(b"GET /v2/keys/big HTTP/1.1\r\nHost: localhost\r\n\r\n" * 7 + b"GET /v2/keys/big HTTP/1.0\r\n\r\n")
     store = TcpStoreClient(member.store_port, tls=member.tls)
     store.set("big", value)
     assert store.get("big") == value.encode()

@@ -26,7 +26,7 @@ def wait_closed(link: socket.socket) -> None:
 
 
 def is_served(link: socket.socket) -> bool:
-    link.sendall(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
+    link.sendall(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
     return b"HTTP/1.1 200" in link.recv(4096)
 
 

@@ -96,7 +96,7 @@ def test_what_is_wrong_ends_that_connection_only(stores):
     good = TcpStoreClient(port)
     good.set("k", "abc")
     wrong = {
-        "an HTTP request": b"GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+        "an HTTP request": b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
         "an unknown operation": b"\x00\xce\xf7\x85\x3c\x63",
         "a key of a gigabyte": bytes.fromhex("00cef7853c") + bytes([GET]) + number(1 << 30),
         "a list of 2^40 keys": bytes.fromhex("00cef7853c") + bytes([CHECK]) + number(1 << 40),

@@ -88,6 +88,7 @@ TEST_F(Http1Session, LetsPagesOfTheAllowedOriginsAskFromABrowser) {
   const auto from = [](std::string_view method, std::string_view target, std::string_view origin) {
     return std::string(method) + " " + std::string(target) + " HTTP/1.1\r\nHost: x\r\nOrigin: " + std::string(origin) + "\r\n\r\n";
   };
+  limits.web = WebGuard({.origins = {"*"}});
   start();
   RawClient client = connect();
   for (const char* target : {"/version", "/v2/nothing", "/v3/kv/range"}) {  // errors too

@@ -5,13 +5,27 @@
 namespace rallypoint::server {
 namespace {
 
-TEST(WebGuard, AllowsEverythingByDefaultButTrustsOnlyItsOwnPages) {
-  const WebGuard guard({.own_hosts = {"member"}});
+TEST(WebGuard, AllowsForeignPagesOnlyIfAskedAndNeverTrustsThem) {
   const WebGuard::Request rebound{"http://hostile.example:2379", "hostile.example:2379"};
-  EXPECT_TRUE(guard.allows_host(rebound));
+  EXPECT_FALSE(WebGuard(WebGuard::Settings()).allows_origin(rebound));
+  const WebGuard guard({.origins = {"*"}, .own_hosts = {"member"}});
   EXPECT_TRUE(guard.allows_origin(rebound));
   EXPECT_FALSE(guard.trusts_origin(rebound));
   EXPECT_TRUE(guard.trusts_origin({"http://member:2379", "member:2379"}));
+}
+
+TEST(WebGuard, MemberOnLoopbackServesOnlyItsOwnNamesThere) {
+  const WebGuard guard({.is_only_on_loopback = true});
+  for (const char* client : {"127.0.0.1", "::1"}) {
+    EXPECT_FALSE(guard.allows_host({.host = "localhost.hostile.example:2379", .client = client}));
+    for (const char* host : {"localhost:2379", "LOCALHOST.", "store.localhost", "127.0.0.2", "[::1]:2379"})
+      EXPECT_TRUE(guard.allows_host({.host = host, .client = client})) << host;
+  }
+  for (const char* client : {"unix:///run/store.sock", "10.0.0.9"})
+    EXPECT_TRUE(guard.allows_host({.host = "alias", .client = client})) << client;
+  const WebGuard::Request alias{.host = "alias", .client = "127.0.0.1"};
+  EXPECT_TRUE(WebGuard(WebGuard::Settings()).allows_host(alias));
+  EXPECT_TRUE(WebGuard({.listed_hosts = {"*"}, .is_only_on_loopback = true}).allows_host(alias));
 }
 
 TEST(WebGuard, KnowsItsOwnPages) {

@@ -39,7 +39,7 @@ const Trial kTrials[] = {
      "peer-cert-allowed-hostname peer-client-cert-file peer-client-key-file",
      "|/a"},
     {"config-file", "|false|/no/such/file"},
-    {"group-access anonymous-metrics keep-store-keys enable-v2 enable-grpc-gateway import-etcd-data "
+    {"group-access keep-store-keys enable-v2 enable-grpc-gateway import-etcd-data "
      "allow-join "
      "client-cert-auth auto-tls peer-client-cert-auth peer-auto-tls peer-skip-client-san-verification "
      "experimental-peer-skip-client-san-verification",
@@ -153,7 +153,7 @@ std::set<std::string> facts_of(const ParsedOptions& parsed) {
       F(import_etcd_data), F(etcd_wal_dir), F(restore_bump_revision), F(heartbeat_interval_ms),
       F(election_timeout_ms), F(leader_silence_ms), F(snapshot_count), F(max_request_bytes),
       F(quota_backend_bytes), F(max_txn_ops), F(watch_progress_notify_ms), F(extensive_metrics),
-      F(listen_metrics_urls), F(anonymous_metrics), F(serves_gateway), F(serves_v2), F(adds_learners),
+      F(listen_metrics_urls), F(serves_gateway), F(serves_v2), F(adds_learners),
       F(listen_tcpstore_urls), F(keep_store_keys), F(cors), F(host_whitelist), F(max_concurrent_streams),
       F(grpc_keepalive_interval_ms), F(grpc_keepalive_timeout_ms), F(auto_compaction.mode),
       F(auto_compaction.revisions), F(auto_compaction.time.us), F(max_client_connections),

@@ -134,7 +134,8 @@ TEST(Options, WarnOfUnknownVariablesAndGoOn) {
 
 TEST(Options, NameTheOriginsOfPagesThatMayCall) {
   EXPECT_THAT(good({"--cors=http://a, https://b:1"}).cors, ElementsAre("http://a", "https://b:1"));
-  for (const char* all : {"--cors=*", "--cors=", "--cors=http://a,*"}) EXPECT_THAT(good({all}).cors, testing::IsEmpty()) << all;
+  EXPECT_THAT(good({"--cors=*"}).cors, ElementsAre("*"));
+  EXPECT_THAT(good({"--cors="}).cors, testing::IsEmpty());
 }
 
 TEST(Options, KeepStoreKeysOnlyOnRequest) {

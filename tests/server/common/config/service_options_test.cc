@@ -40,7 +40,6 @@ TEST(ServiceOptions, AFileClosesOnlyWhatItNamesAndLosesNoClosingFlag) {
 TEST(ServiceOptions, SayWhatCannotBeDone) {
   EXPECT_THAT(parse_options({"--proxy=readonly"}, {}).error, HasSubstr("--proxy"));
   EXPECT_THAT(parse_options({"--max-learners=3"}, {}).warnings, Contains(HasSubstr("at most 1 learner")));
-  EXPECT_THAT(parse_options({"--anonymous-metrics"}, {}).warnings, Contains(HasSubstr("has no effect")));
 }
 
 TEST(LogOptions, NoValueStopsTheStart) {

@@ -20,7 +20,6 @@ from .hosts import Host
 
 _OPTIONS = (
     "--embedded",
-    "--cors=none",
     "--enable-v2=false",
     "--quota-backend-bytes=256MiB",
     "--auto-compaction-retention=10m",
@@ -60,7 +59,6 @@ def _command(own: Host, hosts: list[Host], data_dir: str) -> list[str]:
         f"--advertise-client-urls=http://{own}",
         f"--listen-peer-urls=http://{peers[own].listener}",
         "--initial-cluster=" + ",".join(f"{host.member_name}=http://{peer}" for host, peer in peers.items()),
-        *(["--host-whitelist=localhost"] if own.listener.is_loopback else []),  # against DNS rebinding by web pages
     ]
 
 
