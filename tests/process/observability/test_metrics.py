@@ -88,6 +88,7 @@ def test_the_templates_of_zabbix_and_datadog_get_true_counts(make_cluster):
         V3(node).put("k", str(number))
     V3(node).compact(V3(node).revision())
     wait_for("the deleted versions", lambda: value(node, "etcd_debugging_mvcc_db_compaction_keys_total") == 4, 20)
+    wait_for("its time", lambda: value(node, "etcd_debugging_mvcc_db_compaction_last") > 1e9, 20)
     assert series(node)["etcd_debugging_mvcc_pending_events_total"] == [({}, 0)]
     gets = value(node, "etcd_http_received_total", method="GET")
     assert (node.put("/a", "1").status, node.get("/v2/keys/absent").status) == (201, 404)
