@@ -120,7 +120,7 @@ struct NodeCallbacks {
       save_snapshot;
   /// Takes the state that a snapshot has replaced, because closing a large state takes long.
   std::function<void(std::unique_ptr<StateMachine>)> retire_state = [](auto) {};
-  /// A membership change or a member's registration was applied.
+  /// A membership change has entered the log or was applied, or a member's registration was applied.
   std::function<void(const StateMachine&)> members_changed;
   /// The published view shows for the first time that this member can answer any request. Called once.
   std::function<void()> ready = [] {};

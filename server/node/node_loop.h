@@ -77,6 +77,7 @@ class NodeLoop {
   [[nodiscard]] const StateSettings& state_settings() const { return replica_.settings.state; }
   /// The reference is valid until the next turn.
   [[nodiscard]] const StateMachine& machine() const { return *replica_.machine; }
+  [[nodiscard]] const raft::Core& core() const { return replica_.core; }
 
  private:
   // The steps of a turn.

@@ -46,6 +46,10 @@ void NodeLoop::dispatch(raft::Output& output) {
 
 void NodeLoop::write_log(raft::Output& output) {
   for (const raft::Write& write : output.writes) applier_.look_ahead(write.entries);
+  const auto changes_members = [](const raft::Write& write) {
+    return std::ranges::contains(write.entries, raft::EntryKind::kMembership, &raft::Entry::kind);
+  };
+  if (std::ranges::any_of(output.writes, changes_members)) replica_.callbacks.members_changed(machine());
   // If the disk stalls, the loop must go on sending clients to the other members.
   const bool may_wait = output.messages.empty() && replica_.is_leader() && replica_.has_single_voter();
   const raft::WriteNumber last = output.writes.back().number;

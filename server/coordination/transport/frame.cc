@@ -84,6 +84,9 @@ std::string encode_hello(const Hello& hello) {
     out += endpoint;
   }
   append_little_endian(out, hello.process);
+  append_little_endian(out, hello.log_end.term.value());
+  append_little_endian(out, hello.log_end.index.value());
+  append_little_endian(out, static_cast<uint8_t>(hello.takes_answers));
   return out;
 }
 
@@ -114,9 +117,19 @@ Result<Hello> decode_hello(std::string_view body) {
   std::string_view rest = has_founding ? body.substr(kHelloBytes + 8) : std::string_view();
   auto endpoints = decode_endpoints(rest);
   if (!endpoints.is_ok()) return endpoints.status();
-  return Hello{little_endian_at<uint16_t>(body, 4),          static_cast<Lane>(lane),          little_endian_at<uint64_t>(body, 8),
-               NodeId(little_endian_at<uint64_t>(body, 16)), NodeId(little_endian_at<uint64_t>(body, 24)), DirectoryId(little_endian_at<uint64_t>(body, 32)),
-               has_founding ? little_endian_at<uint64_t>(body, kHelloBytes) : 0, std::move(*endpoints), rest.size() < 8 ? 0 : little_endian_at<uint64_t>(rest, 0), body[7] != 0};
+  const auto later_number = [&](size_t at) { return rest.size() < at + 8 ? 0 : little_endian_at<uint64_t>(rest, at); };
+  return Hello{.version = little_endian_at<uint16_t>(body, 4),
+               .lane = static_cast<Lane>(lane),
+               .cluster_id = little_endian_at<uint64_t>(body, 8),
+               .from = NodeId(little_endian_at<uint64_t>(body, 16)),
+               .to = NodeId(little_endian_at<uint64_t>(body, 24)),
+               .directory = DirectoryId(little_endian_at<uint64_t>(body, 32)),
+               .founding = has_founding ? little_endian_at<uint64_t>(body, kHelloBytes) : 0,
+               .endpoints = std::move(*endpoints),
+               .process = later_number(0),
+               .is_at_own_url = body[7] != 0,
+               .log_end = {Term(later_number(8)), Index(later_number(16))},
+               .takes_answers = rest.size() > 24 && rest[24] != 0};
 }
 
 std::string encode_query(std::string_view question) {
@@ -191,6 +204,8 @@ std::optional<Reject> judge_hello(const Hello& hello, const Host& host) {
                   "cluster " + id_text(hello.cluster_id) + " was founded twice: member " + id_text(hello.from) +
                       " and member " + id_text(host.self) + " have no common past"};
   }
+  if (!host.admits_peers)
+    return Reject{RejectReason::kBusy, "this member is alone and has no --listen-peer-urls; add the caller with 'rallypoint member add'"};
   if (hello.process != 0 && host.callers_process != 0 && hello.process != host.callers_process)
     return Reject{RejectReason::kBusy, "another process answers at the URL of member " + id_text(hello.from)};
   return std::nullopt;

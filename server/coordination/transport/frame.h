@@ -8,17 +8,18 @@
 // segment in 2^16 through, and the log must never take one in.
 //
 // A connection begins with Hello from the dialler, answered by Welcome or by Reject (and the end). Then the dialler
-// sends Raft and App frames, and both send KeepAlive when they have nothing to say.
+// sends Raft and App frames, and both send KeepAlive when they have nothing to say. The acceptor may send Raft and App
+// frames only if the Hello says `takes answers`.
 //
 //   Hello:   magic "RLYP" | version u16 | lane u8 | at own URL u8 | cluster u64 | from u64 | to u64 | directory u64 |
-//            founding u64 | endpoints u8 | (size u8 | endpoint)* | process u64
+//            founding u64 | endpoints u8 | (size u8 | endpoint)* | process u64 | term u64 | index u64 | takes answers u8
 //   Welcome: version u16 | zero u8 x6 | directory u64 | process u64
 //   Reject:  reason u8 | text
 //   App:     type u8 | payload
 //   Raft:    one message, raft/wire.h
 //
 // A longer Hello or Welcome than this one is accepted and its tail ignored, so that a later version can add to it; what
-// a shorter one of an earlier version lacks is 0 or empty (founding, endpoints, process).
+// a shorter one of an earlier version lacks is 0 or empty (all from `founding` on).
 //
 // Instead of a Hello, anybody may send Query (magic, version, and optionally a JoinRequest) and gets one Cluster frame
 // (ClusterAnswer), and the end. Both messages are in server/coordination/cluster_info.proto.
@@ -34,6 +35,7 @@
 #include "raft/base/bytes.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
+#include "raft/types.h"
 
 namespace rallypoint::server {
 
@@ -80,6 +82,8 @@ struct Hello {
   std::vector<std::string> endpoints;  ///< where the caller can be dialled, host:port: it may be one that the called does not know yet
   uint64_t process = 0;
   bool is_at_own_url = false;  ///< For the caller, the name in its URL leads to the address from which it calls. A clone's does not.
+  raft::EntryId log_end = {};  ///< The caller's log gave it `endpoints` when it ended here.
+  bool takes_answers = false;  ///< The caller's URL is changing, so it also reads messages from this connection.
   friend bool operator==(const Hello&, const Hello&) = default;
 };
 std::string encode_hello(const Hello& hello);
@@ -111,6 +115,7 @@ struct Host {
   uint64_t founding = 0;           ///< 0 = it knows of none yet
   std::vector<NodeId> removed;     ///< members that are never to come back
   uint64_t callers_process = 0;    ///< the process that now answers at the caller's URL; 0 = none is known
+  bool admits_peers = true;
 };
 /// Why such a member must refuse `hello`; nothing = it is welcome.
 std::optional<Reject> judge_hello(const Hello& hello, const Host& host);

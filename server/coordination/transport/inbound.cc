@@ -2,8 +2,6 @@
 
 #include <utility>
 
-#include "raft/wire.h"
-
 namespace rallypoint::server {
 
 Inbound::Inbound(LoopContext& context, net::Stream stream, Events& events)
@@ -14,23 +12,12 @@ Inbound::Inbound(LoopContext& context, net::Stream stream, Events& events)
       remote_(connection_->remote()) {}
 
 Status Inbound::on_frame(Frame frame) {
-  if (!greeted_) return on_hello(frame);
-  switch (frame.type) {
-    case FrameType::kRaft:
-      return on_message(frame.body);
-    case FrameType::kApp:
-      if (frame.body.empty()) return Status::invalid_argument("an app frame without its type");
-      apps_.push_back({static_cast<uint8_t>(frame.body.data()[0]), frame.body.slice(1, frame.body.size() - 1)});
-      return Status::ok();
-    default:
-      return Status::invalid_argument("a frame of type " + std::to_string(static_cast<int>(frame.type)) +
-                                      " after the handshake");
-  }
+  return greeted_ ? batch_.add(frame, hello_.from, context_.options.self) : on_hello(frame);
 }
 
 std::optional<Reject> Inbound::judge() const {
   return judge_hello(hello_, {context_.options.cluster_id, context_.options.self, context_.facts.founding, context_.facts.removed,
-                              events_.process_at_url_of(hello_.from)});
+                              events_.process_at_url_of(hello_), context_.facts.admits_peers});
 }
 
 Status Inbound::on_query(const Frame& frame) {
@@ -64,24 +51,6 @@ Status Inbound::on_hello(const Frame& frame) {
   events_.on_inbound_hello(*this);
   connection_->flush();
   return Status::ok();
-}
-
-Status Inbound::on_message(const Bytes& body) {
-  Result<raft::Message> message = raft::decode(body);
-  if (!message.is_ok()) return message.status();
-  if (message->from != hello_.from || message->to != context_.options.self) {
-    return Status::invalid_argument("a message from " + id_text(message->from) + " to " +
-                                    id_text(message->to) + " on a connection from " +
-                                    id_text(hello_.from));
-  }
-  messages_.push_back(std::move(message).value());
-  return Status::ok();
-}
-
-void Inbound::on_read_done() {
-  if (!messages_.empty()) context_.handler.on_messages(std::exchange(messages_, {}));
-  for (App& app : apps_) context_.handler.on_app(hello_.from, app.type, std::move(app.payload));
-  apps_.clear();
 }
 
 }  // namespace rallypoint::server

@@ -1,8 +1,7 @@
 // Inbound: one accepted connection. Judges the hello, then decodes what the peer says and hands it over in the
 // batches that the reads brought. Peer loop only.
 //
-// Whoever connects is a stranger until its hello was accepted, and even then only believed about itself: messages
-// in another member's name end the connection.
+// Whoever connects is a stranger until its hello was accepted.
 #pragma once
 
 #include <memory>
@@ -10,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "server/coordination/transport/message_batch.h"
 #include "server/coordination/transport/peer_connection.h"
 
 namespace rallypoint::server {
@@ -23,8 +23,8 @@ class Inbound final : public PeerConnection::Owner {
     /// It is over. InvalidArgument: for what it sent; DeadlineExceeded: for what it did not send. It may be
     /// destroyed, but not right now.
     virtual void on_inbound_closed(Inbound& inbound, const Status& why) = 0;
-    /// The process that welcomed this member's link to `peer`, if that link is up. Otherwise 0.
-    [[nodiscard]] virtual uint64_t process_at_url_of(NodeId peer) const = 0;
+    /// The process that is known to run at the caller's URL, or 0.
+    [[nodiscard]] virtual uint64_t process_at_url_of(const Hello& caller) const = 0;
 
    protected:
     ~Events() = default;
@@ -41,25 +41,18 @@ class Inbound final : public PeerConnection::Owner {
   [[nodiscard]] bool is_welcome() const { return !judge().has_value(); }
   [[nodiscard]] bool is_open() const { return connection_->is_open(); }
   [[nodiscard]] NodeId peer() const { return hello_.from; }
-  /// Where it says that it can be dialled.
-  [[nodiscard]] const std::vector<HostPort>& endpoints() const { return hello_.endpoints; }
-  [[nodiscard]] bool is_at_own_url() const { return hello_.is_at_own_url; }
+  [[nodiscard]] const Hello& hello() const { return hello_; }
+  [[nodiscard]] PeerConnection& connection() const { return *connection_; }
   [[nodiscard]] Lane lane() const { return hello_.lane; }
   [[nodiscard]] const std::string& remote() const { return remote_; }
 
  private:
-  struct App {
-    uint8_t type = 0;
-    Bytes payload;
-  };
-
   Status on_frame(Frame frame) override;
-  void on_read_done() override;
+  void on_read_done() override { batch_.hand_over(hello_.from, context_.handler); }
   void on_closed(const Status& why) override { events_.on_inbound_closed(*this, why); }
   [[nodiscard]] std::optional<Reject> judge() const;
   Status on_query(const Frame& frame);
   Status on_hello(const Frame& frame);
-  Status on_message(const Bytes& body);
 
   LoopContext& context_;
   Events& events_;
@@ -68,9 +61,7 @@ class Inbound final : public PeerConnection::Owner {
   std::string remote_;
   bool greeted_ = false;
   Hello hello_;
-  // What the current read brought. Only handed over when all of it is decoded, see FrameReader::settle().
-  std::vector<raft::Message> messages_;
-  std::vector<App> apps_;
+  MessageBatch batch_;
 };
 
 }  // namespace rallypoint::server

@@ -61,6 +61,7 @@ void Link::warn(std::string_view fact, const std::string& reason) const {
 void Link::set_endpoints(std::vector<HostPort> endpoints) {
   if (endpoints_ == endpoints) return;
   endpoints_ = std::move(endpoints);
+  next_endpoint_ = 0;  // A handshake that is under way goes on with these if it fails.
   if ((waiting_ || resolving_ || connecting_) && !closed_) dial();
 }
 
@@ -71,7 +72,7 @@ void Link::dial_now(const std::string& seen_at, bool is_at_own_url) {
   if (endpoint) seen_at_ = endpoint->address();
   is_seen_at_own_url_ = is_at_own_url;
   // A dial that waits for DNS or for the old address is given up.
-  const bool is_misled = may_guess() && (resolving_ || connecting_) && !is_guess_ && is_named(endpoints_[next_endpoint_ - 1]) &&
+  const bool is_misled = may_guess() && (resolving_ || connecting_) && !is_guess_ && is_named(endpoint_) &&
                          (resolving_ || std::ranges::none_of(candidates_, [this](const Endpoint& one) { return one.address() == *seen_at_; }));
   if (!waiting_ && !is_misled) return;
   failures_ = 0;
@@ -79,9 +80,13 @@ void Link::dial_now(const std::string& seen_at, bool is_at_own_url) {
 }
 
 void Link::greet_again_if_at_own_url() {
-  if (!connection_ || has_greeted_at_own_url_ || std::ranges::count(context_.own_addresses, greeted_from_) == 0) return;
+  if (!has_greeted_at_own_url_ && std::ranges::contains(context_.own_addresses, greeted_from_)) reconnect("this member has found its own address");
+}
+
+void Link::reconnect(const std::string& why) {
+  if (!connection_) return;
   connection_->close();
-  on_closed(Status::unavailable("this member has found its own address"));
+  on_closed(Status::unavailable(why));
 }
 
 void Link::close() {
@@ -102,7 +107,7 @@ void Link::tick() {
   if (context_.now - connect_began_ <= context_.rounds(context_.options.connect_timeout)) return;
   if (resolving_) {
     // The peer may have other endpoints. The lookup goes on, and a later dial gets its result.
-    skip_endpoint(endpoints_[next_endpoint_ - 1] + ": DNS did not answer in time");
+    skip_endpoint(endpoint_ + ": DNS did not answer in time");
   } else if (connecting_) {
     failures_ = 0;  // A backoff after the time-out would delay reconnecting when a partition ends.
     error_code ignored;
@@ -130,11 +135,14 @@ void Link::try_next_endpoint() {
     if (dial_errors_.empty()) dial_errors_ = "it has no address; ";
     return dial_failed(dial_errors_.substr(0, dial_errors_.size() - 2), any_refused_ && !any_other_error_);
   }
-  const HostPort& given = endpoints_[next_endpoint_++];
-  const Result<HandshakeRules> rules = rules_for_dialing(given, context_.options.tls);
-  if (!rules.is_ok()) return skip_endpoint(given + ": " + rules.status().message());
+  endpoint_ = endpoints_[next_endpoint_++];
+  const Result<HandshakeRules> rules = rules_for_dialing(endpoint_, context_.options.tls);
+  if (!rules.is_ok()) {
+    has_failed_in_tls_ = true;
+    return skip_endpoint(endpoint_ + ": " + rules.status().message());
+  }
   tls_ = *rules;
-  const HostPort endpoint = without_tls(given);
+  const HostPort endpoint = without_tls(endpoint_);
   if (const auto path = option_text::parse_unix_url(endpoint)) {
     socket_ = tcp::socket(context_.io);
     // As with TCP, the result comes later: the caller may be the connection that has just broken.
@@ -191,6 +199,7 @@ void Link::connect_from(size_t candidate) {
 
 void Link::note_connect_error(const error_code& error, const std::string& address) {
   const bool timed_out = error == asio::error::operation_aborted;
+  has_failed_in_tls_ = false;
   if (!is_guess_ && !is_local_trouble(error)) is_url_vacant_ = error == asio::error::connection_refused;
   if (error == asio::error::connection_refused) {
     any_refused_ = true;
@@ -222,7 +231,8 @@ void Link::secure() {
     const auto self = weak.lock();
     if (!self || dial != self->dial_) return;
     if (stream.is_ok()) return self->greet(std::move(*stream));
-    self->fail_handshake("TLS with " + self->tls_.host + ": " + stream.status().message());
+    self->has_failed_in_tls_ = !self->is_handshake_slow();
+    self->on_closed(Status::unavailable("TLS with " + self->tls_.host + ": " + stream.status().message()));
   });
 }
 
@@ -234,7 +244,8 @@ void Link::abandon_handshake() {
   ++dial_;  // The result of a TLS handshake that still runs is ignored.
   // If its hello arrived late, the peer would close the next connection in favour of this one.
   if (connection_) std::exchange(connection_, nullptr)->abort();
-  fail_handshake("no handshake in time");
+  is_url_vacant_ = has_failed_in_tls_ = false;
+  on_closed(Status::unavailable("no handshake in time"));
 }
 
 void Link::end_failed_handshake() {
@@ -245,12 +256,6 @@ void Link::end_failed_handshake() {
   handshaking_ = false;
 }
 
-void Link::fail_handshake(const std::string& why) {
-  end_failed_handshake();
-  if (next_endpoint_ < endpoints_.size()) return skip_endpoint(why);
-  on_closed(Status::unavailable(why));
-}
-
 void Link::greet(net::Stream stream) {
   connect_began_ = context_.now;
   error_code error;
@@ -259,17 +264,13 @@ void Link::greet(net::Stream stream) {
   has_greeted_at_own_url_ = std::ranges::count(context_.own_addresses, greeted_from_) != 0;
   connection_ = std::make_shared<PeerConnection>(context_, std::move(stream), *this);
   const TransportOptions& options = context_.options;
-  connection_->enqueue(FrameType::kHello, encode_hello({kPeerProtocolVersion, lane_, options.cluster_id, options.self,
-                                                        peer_, options.directory, context_.facts.founding, own_endpoints(),
-                                                        options.process, has_greeted_at_own_url_}));
+  const ClusterFacts& facts = context_.facts;
+  takes_answers_ = needs_answers(options, context_.first_endpoints, facts);
+  connection_->enqueue(FrameType::kHello, encode_hello({kPeerProtocolVersion, lane_, options.cluster_id, options.self, peer_, options.directory,
+                                                        facts.founding, facts.endpoints_of(options.self), options.process,
+                                                        has_greeted_at_own_url_, facts.log_end, takes_answers_}));
   connection_->start();
   connection_->flush();
-}
-
-std::vector<HostPort> Link::own_endpoints() const {
-  for (const PeerAddress& peer : context_.facts.peers)
-    if (peer.id == context_.options.self) return peer.endpoints;
-  return {};
 }
 
 void Link::dial_failed(const std::string& why, bool refused) {
@@ -300,6 +301,7 @@ void Link::retry_after(Duration delay) {
 // ---- what the connection tells --------------------------------------------------------------------------------
 
 Status Link::on_frame(Frame frame) {
+  if (up_ && takes_answers_) return batch_.add(frame, peer_, context_.options.self);
   if (up_) return Status::invalid_argument("the peer sent data on a connection on which it may only send keep-alives");
   if (frame.type == FrameType::kReject) {
     const Result<Reject> reject = decode_reject(frame.body.view());
@@ -317,7 +319,7 @@ Status Link::on_frame(Frame frame) {
   connection_->established(context_.stats.of(peer_));
   process_ = welcome->process;
   seen_at_.reset();
-  is_url_vacant_ = false;
+  is_url_vacant_ = has_failed_in_tls_ = false;
   up_ = was_up_ = true;
   handshaking_ = false;
   slow_handshakes_ = 0;
@@ -343,6 +345,8 @@ void Link::on_closed(const Status& why) {
     warn("a connection to another member broke, dialling again", why.message());
     events_.on_link_down(peer_, lane_);
     if (!closed_) dial();
+  } else if (next_endpoint_ < endpoints_.size()) {
+    skip_endpoint(why.message());
   } else if (why.code() == Code::kFailedPrecondition) {
     immediate_dials_left_ = 0;
     if (why.message() != last_logged_) {

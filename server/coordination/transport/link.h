@@ -13,13 +13,13 @@
 
 #include <memory>
 #include <optional>
-#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "client/net/resolver.h"
 #include "raft/base/random.h"
+#include "server/coordination/transport/message_batch.h"
 #include "server/coordination/transport/peer_connection.h"
 
 namespace rallypoint::server {
@@ -50,18 +50,19 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   void dial_now(const std::string& seen_at, bool is_at_own_url);
   /// For a hello that was sent before this member's own name was resolved.
   void greet_again_if_at_own_url();
+  /// Ends the present connection, if there is one, and dials again.
+  void reconnect(const std::string& why);
   /// For good; nothing is told.
   void close();
   void tick();
 
-  /// False: not up, or its queue is full. It leaves with flush().
-  bool enqueue(FrameType type, std::string_view head, std::span<const Bytes> payloads) {
-    return up_ && connection_->enqueue(type, head, payloads);
-  }
-  void flush() {
-    if (up_) connection_->flush();
-  }
+  /// Null unless it is up.
+  [[nodiscard]] PeerConnection* connection() const { return up_ ? connection_.get() : nullptr; }
   [[nodiscard]] bool is_up() const { return up_; }
+  /// The endpoint of the present connection.
+  [[nodiscard]] const HostPort& endpoint() const { return endpoint_; }
+  /// True if the last dial has failed for another reason than silence, so that no partition explains it.
+  [[nodiscard]] bool is_barred() const { return is_url_vacant_ || has_failed_in_tls_; }
   /// The process that has welcomed this link. 0 if the link is down, or if the peer runs an older release.
   [[nodiscard]] uint64_t process() const { return up_ ? process_ : 0; }
 
@@ -69,7 +70,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   using Endpoint = boost::asio::ip::tcp::endpoint;
 
   Status on_frame(Frame frame) override;
-  void on_read_done() override {}
+  void on_read_done() override { batch_.hand_over(peer_, context_.handler); }
   void on_closed(const Status& why) override;
 
   // One dial, in its steps. `dial_` numbers them: what belongs to an older one is ignored.
@@ -85,10 +86,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   void abandon_handshake();
   [[nodiscard]] bool may_guess() const { return seen_at_ && (is_seen_at_own_url_ || is_url_vacant_); }
   void end_failed_handshake();
-  void fail_handshake(const std::string& why);
   void note_connect_error(const boost::system::error_code& error, const std::string& address);
-  /// Where others find this member, as far as it knows: told in every hello.
-  [[nodiscard]] std::vector<HostPort> own_endpoints() const;
   void dial_failed(const std::string& why, bool refused);
   void retry_after(Duration delay);
   Duration next_backoff();
@@ -99,16 +97,20 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   const Lane lane_;
   Events& events_;
   std::vector<HostPort> endpoints_;
+  HostPort endpoint_;  ///< the one that was dialled last
   net::Resolver resolver_;
   boost::asio::ip::tcp::socket socket_;  ///< while connecting
   boost::asio::steady_timer timer_;
   Random random_;
   std::shared_ptr<PeerConnection> connection_;  ///< while greeting or up
+  bool takes_answers_ = false;                  ///< as the last hello has said
+  MessageBatch batch_;
 
   uint64_t process_ = 0;
   std::optional<boost::asio::ip::address> seen_at_;  ///< for one dial
   bool is_seen_at_own_url_ = false;
   bool is_url_vacant_ = false;                       ///< the last dial by DNS was refused, or has reached another member
+  bool has_failed_in_tls_ = false;                   ///< in the last dial; also if this member has no certificate
   boost::asio::ip::address greeted_from_;            ///< this member's address in the last hello
   bool has_greeted_at_own_url_ = false;
   bool is_guess_ = false;                            ///< the present attempt uses it

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <boost/asio/ip/v6_only.hpp>
 #include <chrono>
+#include <ranges>
 #include <utility>
 
 #include "client/net/resolver.h"
@@ -117,35 +118,40 @@ void Transport::Loop::drain_mailbox() {
   for (const App& app : app_draining_) enqueue(app);
   draining_.clear();
   app_draining_.clear();
-  // One write per link for all that waited. A flush may break its link, which touches neither dirty_ nor peers_.
-  for (Link* link : dirty_) link->flush();
+  // Each connection makes one write for all that waited.
+  for (const auto& connection : dirty_) connection->flush();
   dirty_.clear();
 }
 
-Link* Transport::Loop::link_to(NodeId to, Lane lane) {
-  const auto it = peers_.find(to);
-  return it == peers_.end() ? nullptr : it->second.links[static_cast<size_t>(lane)].get();
+PeerConnection* Transport::Loop::way_to(NodeId to, Lane lane) const {
+  const auto peer = peers_.find(to);
+  if (peer == peers_.end()) return nullptr;
+  const Link& link = *peer->second.links[static_cast<size_t>(lane)];
+  if (link.is_up() || !link.is_barred()) return link.connection();
+  for (const auto& one : inbound_)
+    if (one->is_greeted() && one->peer() == to && one->lane() == lane && one->hello().takes_answers) return &one->connection();
+  return nullptr;
 }
 
-void Transport::Loop::mark_dirty(Link* link) {
-  if (std::find(dirty_.begin(), dirty_.end(), link) == dirty_.end()) dirty_.push_back(link);
+void Transport::Loop::mark_dirty(PeerConnection& connection) {
+  if (std::ranges::none_of(dirty_, [&](const auto& one) { return one.get() == &connection; })) dirty_.push_back(connection.shared_from_this());
 }
 
 void Transport::Loop::enqueue(const raft::Message& message) {
-  Link* link = link_to(message.to, is_urgent(message) ? Lane::kUrgent : Lane::kBulk);
+  PeerConnection* way = way_to(message.to, is_urgent(message) ? Lane::kUrgent : Lane::kBulk);
   bool taken = false;
-  if (link != nullptr && link->is_up()) {
+  if (way != nullptr) {
     head_.clear();
     payloads_.clear();
     raft::encode(message, head_, payloads_);
     size_t bytes = head_.size();
     for (const Bytes& payload : payloads_) bytes += payload.size();
     // The receiver would end the connection for a larger one.
-    taken = bytes <= options_.frame_bytes_max && link->enqueue(FrameType::kRaft, head_, payloads_);
+    taken = bytes <= options_.frame_bytes_max && way->enqueue(FrameType::kRaft, head_, payloads_);
     payloads_.clear();
   }
   if (taken) {
-    mark_dirty(link);
+    mark_dirty(*way);
   } else {
     stats_.dropped_messages.fetch_add(1, std::memory_order_relaxed);
     stats_.of(message.to).dropped.fetch_add(1, std::memory_order_relaxed);
@@ -153,12 +159,12 @@ void Transport::Loop::enqueue(const raft::Message& message) {
 }
 
 void Transport::Loop::enqueue(const App& app) {
-  Link* link = link_to(app.to, app.is_urgent ? Lane::kUrgent : Lane::kBulk);
+  PeerConnection* way = way_to(app.to, app.is_urgent ? Lane::kUrgent : Lane::kBulk);
   const char type = static_cast<char>(app.type);
   const std::span<const Bytes> payload(&app.payload, app.payload.empty() ? 0 : 1);
-  if (link != nullptr && app.payload.size() < options_.frame_bytes_max &&
-      link->enqueue(FrameType::kApp, {&type, 1}, payload)) {
-    mark_dirty(link);
+  if (way != nullptr && app.payload.size() < options_.frame_bytes_max &&
+      way->enqueue(FrameType::kApp, {&type, 1}, payload)) {
+    mark_dirty(*way);
   } else {
     stats_.dropped_app.fetch_add(1, std::memory_order_relaxed);
   }
@@ -168,8 +174,9 @@ void Transport::Loop::enqueue(const App& app) {
 
 void Transport::Loop::apply_facts(ClusterFacts facts) {
   context_.facts = std::move(facts);
+  if (context_.first_endpoints.empty()) context_.first_endpoints = context_.facts.endpoints_of(options_.self);
   look_up_own_name();
-  apply_peers(context_.facts.peers);
+  apply_peers();
   close_unwelcome();
 }
 
@@ -198,7 +205,8 @@ void Transport::Loop::close_unwelcome() {
   }
 }
 
-void Transport::Loop::apply_peers(const std::vector<PeerAddress>& peers) {
+void Transport::Loop::apply_peers() {
+  const std::vector<PeerAddress>& peers = context_.facts.peers;
   for (auto it = peers_.begin(); it != peers_.end();) {
     const bool is_member = std::any_of(peers.begin(), peers.end(), [&](const auto& peer) { return peer.id == it->first; });
     if (is_member) it->second.is_guest = false;
@@ -206,8 +214,15 @@ void Transport::Loop::apply_peers(const std::vector<PeerAddress>& peers) {
   }
   for (const PeerAddress& address : peers) {
     if (address.id == options_.self || address.id.is_zero()) continue;
-    add_peer(address);
+    const Hello* move = find_move_of(address.id);
+    add_peer({address.id, move != nullptr ? move->endpoints : address.endpoints});
   }
+}
+
+const Hello* Transport::Loop::find_move_of(NodeId peer) const {
+  for (const auto& one : std::views::reverse(inbound_))
+    if (one->is_greeted() && one->peer() == peer && tells_new_address(one->hello(), context_.facts)) return &one->hello();
+  return nullptr;
 }
 
 Transport::Loop::Peer& Transport::Loop::add_peer(const PeerAddress& address) {
@@ -233,9 +248,14 @@ bool Transport::Loop::is_connected_to_us(NodeId peer) const {
   return std::any_of(inbound_.begin(), inbound_.end(), [&](const auto& one) { return one->is_greeted() && one->peer() == peer; });
 }
 
-uint64_t Transport::Loop::process_at_url_of(NodeId id) const {
-  const auto peer = peers_.find(id);
-  return peer == peers_.end() ? 0 : peer->second.links[static_cast<size_t>(Lane::kUrgent)]->process();
+/// A process that was left running at a former URL must not keep out the one that has moved.
+uint64_t Transport::Loop::process_at_url_of(const Hello& caller) const {
+  const auto peer = peers_.find(caller.from);
+  if (peer == peers_.end()) return 0;
+  const Link& link = *peer->second.links[static_cast<size_t>(Lane::kUrgent)];
+  if (tells_new_address(caller, context_.facts)) return std::ranges::contains(caller.endpoints, link.endpoint()) ? link.process() : 0;
+  const Hello* move = find_move_of(caller.from);
+  return move != nullptr ? move->process : link.process();
 }
 
 void Transport::Loop::on_link_up(NodeId id, Lane) {
@@ -391,18 +411,26 @@ void Transport::Loop::remove_later(Inbound& inbound) {
   inbound_.erase(it);
   if (const auto guest = peers_.find(inbound.peer()); guest != peers_.end() && guest->second.is_guest && !is_connected_to_us(guest->first))
     drop_peer(guest);
+  if (inbound.is_greeted()) apply_peers();  // An address that it has told ends with its connection.
   stats_.inbound.store(inbound_.size(), std::memory_order_relaxed);
 }
 
 void Transport::Loop::on_inbound_hello(Inbound& inbound) {
-  // A member that has come back is spoken to again at once: until then it would hear no vote, and if the leader died
-  // right now, nobody could be elected before the back-off ends.
-  if (const auto peer = peers_.find(inbound.peer()); peer != peers_.end())
-    for (const auto& link : peer->second.links) link->dial_now(inbound.remote(), inbound.is_at_own_url());
-  // One that is not known here may be known to all the others, and lead them: whoever was away learns of it only from
-  // the log that it brings, and it brings more only when it is answered.
-  else if (!inbound.endpoints().empty())
-    add_peer({inbound.peer(), inbound.endpoints()}).is_guest = true;
+  const Hello& hello = inbound.hello();
+  apply_peers();
+  if (const auto peer = peers_.find(hello.from); peer != peers_.end()) {
+    for (const auto& link : peer->second.links) {
+      if (link->is_up() && link->process() != hello.process && tells_new_address(hello, context_.facts))
+        link->reconnect("the member has moved, and another process runs at its former URL");
+      // A member that has come back is spoken to again at once: until then it would hear no vote, and if the leader died
+      // right now, nobody could be elected before the back-off ends.
+      link->dial_now(inbound.remote(), hello.is_at_own_url);
+    }
+  } else if (!hello.endpoints.empty()) {
+    // One that is not known here may be known to all the others, and lead them: whoever was away learns of it only from
+    // the log that it brings, and it brings more only when it is answered.
+    add_peer({hello.from, hello.endpoints}).is_guest = true;
+  }
   // The peer dials a lane again only after it gave the old connection up, whatever that one looks like from here.
   const auto old = std::find_if(inbound_.begin(), inbound_.end(), [&](const auto& one) {
     return one.get() != &inbound && one->is_greeted() && one->peer() == inbound.peer() && one->lane() == inbound.lane();

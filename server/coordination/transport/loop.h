@@ -61,12 +61,15 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void drain_mailbox();
   void enqueue(const raft::Message& message);
   void enqueue(const App& app);
-  Link* link_to(NodeId to, Lane lane);
-  void mark_dirty(Link* link);
+  /// The connection that carries this lane to the peer now, or null.
+  [[nodiscard]] PeerConnection* way_to(NodeId to, Lane lane) const;
+  void mark_dirty(PeerConnection& connection);
 
   void apply_facts(ClusterFacts facts);
   void look_up_own_name();
-  void apply_peers(const std::vector<PeerAddress>& peers);
+  void apply_peers();
+  /// The hello with which a connected peer has told a new address, or null.
+  [[nodiscard]] const Hello* find_move_of(NodeId peer) const;
   Peer& add_peer(const PeerAddress& address);
   std::unordered_map<NodeId, Peer>::iterator drop_peer(std::unordered_map<NodeId, Peer>::iterator peer);
   [[nodiscard]] bool is_connected_to_us(NodeId peer) const;
@@ -85,7 +88,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   void remove_later(Inbound& inbound);
   void on_inbound_hello(Inbound& inbound) override;
   void on_inbound_closed(Inbound& inbound, const Status& why) override;
-  [[nodiscard]] uint64_t process_at_url_of(NodeId peer) const override;
+  [[nodiscard]] uint64_t process_at_url_of(const Hello& caller) const override;
   void close_unwelcome();
   void log_rejected(const std::string& line);
 
@@ -118,7 +121,7 @@ class Transport::Loop final : public Link::Events, public Inbound::Events {
   // Scratch of drain_mailbox(), kept for its memory.
   std::vector<raft::Message> draining_;
   std::vector<App> app_draining_;
-  std::vector<Link*> dirty_;
+  std::vector<std::shared_ptr<PeerConnection>> dirty_;
   std::string head_;
   std::vector<Bytes> payloads_;
 };

@@ -24,6 +24,7 @@ struct LoopContext {
   uint64_t now = 0;           ///< housekeeping rounds so far
   Duration round;             ///< how long one lasts
   ClusterFacts facts = {};
+  std::vector<HostPort> first_endpoints = {};  ///< of this member, in the first facts that list it
   std::vector<boost::asio::ip::address> own_addresses = {};  ///< of the name in this member's URL, if it has one
   /// Outgoing connections have their own, so that strangers at the peer port can't delay them.
   Handshaker dial_handshaker{Handshaker::Settings()};

@@ -1,8 +1,36 @@
 #include "server/coordination/transport/transport.h"
 
+#include <algorithm>
+
+#include "server/coordination/transport/address.h"
 #include "server/coordination/transport/loop.h"
 
 namespace rallypoint::server {
+namespace {
+
+bool has_endpoint_beyond(const std::vector<HostPort>& endpoints, const std::vector<HostPort>& known) {
+  return std::ranges::any_of(endpoints, [&](const HostPort& one) { return !std::ranges::contains(known, one); });
+}
+
+}  // namespace
+
+std::vector<HostPort> ClusterFacts::endpoints_of(NodeId member) const {
+  const auto peer = std::ranges::find(peers, member, &PeerAddress::id);
+  return peer == peers.end() ? std::vector<HostPort>() : peer->endpoints;
+}
+
+bool tells_new_address(const Hello& hello, const ClusterFacts& facts) {
+  // The log that ends later has all committed entries of the other one (Raft thesis 3.6.1).
+  const std::vector<HostPort> known = facts.endpoints_of(hello.from);
+  return facts.log_end < hello.log_end && !known.empty() && has_endpoint_beyond(hello.endpoints, known);
+}
+
+bool needs_answers(const TransportOptions& options, const std::vector<HostPort>& first_endpoints, const ClusterFacts& facts) {
+  const auto has_tls = [](const HostPort& endpoint) { return without_tls(endpoint) != endpoint; };
+  const auto is_unlike_own_port = [&](const HostPort& endpoint) { return !std::ranges::contains(options.listen, has_tls(endpoint), has_tls); };
+  return has_endpoint_beyond(facts.endpoints_of(options.self), first_endpoints) ||
+         std::ranges::any_of(facts.peers, [&](const PeerAddress& peer) { return std::ranges::any_of(peer.endpoints, is_unlike_own_port); });
+}
 
 Status TransportOptions::validate() const {
   const auto require = [](bool fine, const char* what) {

@@ -9,9 +9,18 @@
 // Why two connections per peer. Each node dials every peer twice: an *urgent* lane (votes, heartbeats, acks,
 // read-index) and a *bulk* lane (appends with entries, snapshot pieces, forwarded requests). With one connection
 // and a queue of two priorities a heartbeat would still wait behind the megabytes which the kernel's send buffer
-// already holds; a full window to a slow peer would then look like a dead leader. The dialler only speaks, the
-// acceptor only listens (both send keep-alives), so who may write what never needs to be negotiated. Messages of
-// one lane arrive in order; across lanes, and across a reconnect, they do not (Raft does not mind).
+// already holds; a full window to a slow peer would then look like a dead leader. The dialler speaks, and the
+// acceptor listens (both send keep-alives). Messages of one lane arrive in order; across lanes, and across a
+// reconnect, they do not (Raft does not mind).
+//
+// Why a member sends to the registered URL, and does not answer whoever calls. A copy of a member's directory has the
+// same ids and certificate, and must get no vote while the original votes beyond a partition. Only the URL tells them
+// apart. Two rules keep the members connected while a URL changes. Both apply only to callers that the peer port has
+// admitted, by its TLS and by judge_hello(), and only while they are connected:
+//   1. A caller with a newer log knows its URL better (tells_new_address()). So a member that has missed the change
+//      finds it. The URL comes from the log and never from the options, so a copy names the original.
+//   2. A caller that may not be reachable as registered takes answers on its own connection (needs_answers()). It
+//      gets them only while its URL refuses connections or fails in TLS, and never while that is silent.
 //
 // Bounds, so that no peer can harm this node: bytes and frames of each link's queue (beyond: dropped and counted),
 // the size of a frame, the number of inbound connections, the time of a handshake, the silence of a link.
@@ -96,7 +105,18 @@ struct ClusterFacts {
   std::vector<PeerAddress> peers;  ///< whom to dial from now on; the entry for self is what others are told
   std::vector<NodeId> removed;     ///< whom to turn away for good
   uint64_t founding = 0;           ///< told in every hello (frame.h)
+  raft::EntryId log_end = {};      ///< where the log ended when `peers` were read from it
+  bool admits_peers = true;        ///< If it is false, every hello is refused.
+
+  /// Empty if the member is not listed.
+  [[nodiscard]] std::vector<HostPort> endpoints_of(NodeId member) const;
 };
+
+/// True if the caller is a listed member, and has an endpoint from a part of the log that `facts` lack.
+[[nodiscard]] bool tells_new_address(const Hello& hello, const ClusterFacts& facts);
+/// True if a change of URLs is under way for this member: it has got an endpoint since its start, when it had
+/// `first_endpoints`, or some member is listed with TLS while this one listens only without, or the reverse.
+[[nodiscard]] bool needs_answers(const TransportOptions& options, const std::vector<HostPort>& first_endpoints, const ClusterFacts& facts);
 
 /// Of one other member.
 struct PeerTraffic {

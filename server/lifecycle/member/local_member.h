@@ -12,6 +12,7 @@
 
 #include "server/common/threads/log_loop.h"
 #include "server/common/threads/snapshotter.h"
+#include "server/coordination/transport/transport.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/node/node_loop.h"
 
@@ -79,6 +80,8 @@ class LocalMember {
   void post(NodeEvent event);
   /// Measures the disk and tells the node loop. The owner calls it often, from any thread.
   storage::DiskBudget measure_disk();
+  /// What the links to the other members must know now. Call it in a turn, or before the first one.
+  [[nodiscard]] ClusterFacts cluster_facts() const;
 
   [[nodiscard]] NodeLoop& loop() { return loop_; }
   [[nodiscard]] const NodeLoop& loop() const { return loop_; }

@@ -68,25 +68,7 @@ NodeSettings settings_from(const Options& options, unsigned wanted_size, WorkTim
   return settings;
 }
 
-std::vector<PeerAddress> peers_of(const pb::ClusterInfo& info) {
-  std::vector<PeerAddress> peers;
-  for (const auto& member : info.members()) {
-    PeerAddress peer{NodeId(member.id()), {}};
-    for (const std::string& text : member.peer_urls())
-      if (auto url = Url::parse(text); url.is_ok()) peer.endpoints.push_back(url->host_port());
-    peers.push_back(std::move(peer));
-  }
-  return peers;
-}
-
-ClusterFacts facts_of(const StateMachine& machine) {
-  const pb::ClusterInfo info = cluster_info_of(machine.applied().membership);
-  ClusterFacts facts;
-  facts.peers = peers_of(info);
-  for (uint64_t id : info.removed()) facts.removed.emplace_back(id);
-  facts.founding = machine.founding();
-  return facts;
-}
+bool has_peer_options(const Options& options) { return options.given.contains("listen-peer-urls") || !options.is_single_node(); }
 
 /// Scripts and test harnesses for etcd wait for this text.
 void log_readiness(const Options& options) {
@@ -112,7 +94,6 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
     : options_(options), cluster_id_(bootstrapped.cluster_id), own_loop_(shared ? nullptr : std::make_unique<SharedLoop>(/*has_net_loop=*/false)),
       shared_(shared ? shared : own_loop_.get()), surroundings_(std::move(surroundings)) {
   const Identity& identity = bootstrapped.identity;
-  first_facts_ = facts_of(*bootstrapped.machine);
   memory = std::make_shared<MemoryPools>(MemoryPlan{options.memory_bytes});
   warn_of_little_memory(memory->plan, *bootstrapped.machine, static_cast<int64_t>(options.quota_backend_bytes));
   const bool founds_empty = bootstrapped.fresh && !bootstrapped.machine->applied().membership.voters.empty();
@@ -142,6 +123,8 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
                                   storage::RocksEngine::open_read_only, storage::rocks_files_format()};
   member_ = std::make_unique<LocalMember>(settings_from(options, surroundings_.wanted_size, timer_.get()), std::move(bootstrapped),
                                           MemberEnvironment{clock_, file_system, rocks, network(), executor(), reports(file_system)});
+  first_facts_ = member_->cluster_facts();
+  admits_peers_ = has_peer_options(options);
   // Net loops post even before start(). An event from the loop's own thread needs no wake-up, because a turn follows anyway.
   member_->loop().mailbox().set_waker([&executor = shared_->executor()] {
     if (!executor.is_attached_thread()) executor.post([] {});
@@ -152,10 +135,17 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
 MemberNetwork Node::network() {
   return {.send = [this](std::vector<raft::Message>&& messages) { transport_->send(std::move(messages)); },
           .send_app = [this](NodeId to, uint8_t type, Bytes payload) { send_app(to, type, std::move(payload)); },
-          .members_changed = [this](const StateMachine& machine) { transport_->set_cluster(facts_of(machine)); },
+          .members_changed = [this](const StateMachine&) { set_cluster(member_->cluster_facts()); },
           .serve = [this] { shared_->serve_sockets(); },
           .flush = [this] { shared_->executor().run_posted(); },
           .stats = &transport_->stats()};
+}
+
+/// The peer port asks for no login. So it stays shut until an option or `member add` shows that peers are wanted.
+void Node::set_cluster(ClusterFacts facts) {
+  const bool has_joined = first_facts_.peers.empty();  // The log that it gets may begin with one member.
+  admits_peers_ = facts.admits_peers = has_peer_options(options_) || has_joined || facts.peers.size() > 1;
+  transport_->set_cluster(std::move(facts));
 }
 
 MemberExecutor Node::executor() {
@@ -215,7 +205,7 @@ void Node::start() {
   member_->log().start();
   member_->snapshotter().start();
   engine_worker_ = std::make_unique<EngineWorker>([this](NodeEvent event) { member_->post(std::move(event)); });
-  if (cluster_id_ != 0) transport_->set_cluster(first_facts_);
+  if (cluster_id_ != 0) set_cluster(first_facts_);
   transport_->start();
   doctor_.start();
   shared_->start(*member_);
@@ -290,6 +280,7 @@ void Node::on_peer_up(NodeId peer) { log_info("connected to another member", {{"
 void Node::on_refused() { add_news([](NodeNews& news) { news.was_refused = true; }); }
 
 void Node::on_stranger(const Hello& hello) {
+  if (!admits_peers_) return;  // The answer at the caller's URL could make this member give up its cluster.
   add_news([&](NodeNews& news) {
     for (const HostPort& endpoint : hello.endpoints) {
       const Result<Url> url = Url::parse(endpoint.find("://") == std::string::npos ? "http://" + endpoint : endpoint);
@@ -301,6 +292,8 @@ void Node::on_stranger(const Hello& hello) {
 std::string Node::answer(std::string_view question, bool is_tls) {
   pb::JoinRequest request;
   if (!request.ParseFromArray(question.data(), static_cast<int>(question.size()))) request.Clear();
+  const bool admits_peers = admits_peers_;
+  if (!admits_peers) request.clear_guest_urls();
   pb::ClusterAnswer answer;
   bool asks_to_join = false;
   {
@@ -310,9 +303,10 @@ std::string Node::answer(std::string_view question, bool is_tls) {
     asks_to_join = news_.take_query(request, answer);
   }
   answer.mutable_progress()->MergeFrom(progress_at_start_);
+  if (!admits_peers) answer.clear_token_secret();
   if (!asks_to_join) return answer.SerializeAsString();
   JoinPolicy policy = surroundings_.join_policy;
-  policy.is_allowed |= is_awaited_after_import(request.member(), answer.info(), clock_.wall_unix_ns() / 1'000'000'000);
+  policy.is_allowed |= admits_peers && is_awaited_after_import(request.member(), answer.info(), clock_.wall_unix_ns() / 1'000'000'000);
   Status status = check_join_request(request, is_tls, policy);
   for (const std::string& text : request.member().peer_urls())
     if (const Result<Url> url = Url::parse(text); !url.is_ok()) status = url.status();
@@ -357,7 +351,7 @@ void Node::describe(pb::ClusterAnswer description, Advice advice, uint64_t clust
     surroundings_.advice = std::move(advice);
     cluster_id_.set(cluster_id);
   }
-  if (is_founded) transport_->set_cluster(first_facts_);
+  if (is_founded) set_cluster(first_facts_);
 }
 
 /// The one place where a node stops because a promise was broken: by the disk, or by ourselves.

@@ -95,6 +95,7 @@ class Node final : public Backend, public TransportHandler {
   void on_refused() override;
   [[nodiscard]] std::string answer(std::string_view question, bool is_tls) override;
   void add_news(const std::function<void(NodeNews&)>& change);
+  void set_cluster(ClusterFacts facts);
   MemberNetwork network();
   MemberExecutor executor();
   MemberReports reports(storage::FileSystem& file_system);
@@ -116,6 +117,7 @@ class Node final : public Backend, public TransportHandler {
   std::unique_ptr<DiskWatcher> disk_watcher_;  ///< after member_, to which it posts
   std::atomic<uint64_t> batches_submitted_ = 0;
   ClusterFacts first_facts_;
+  std::atomic<bool> admits_peers_ = false;
   pb::ClusterAnswer::Progress progress_at_start_;
   mutable std::mutex mutex_;
   NodeSurroundings surroundings_;  ///< mutex_ guards its description, advice and wanted size

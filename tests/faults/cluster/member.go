@@ -50,7 +50,9 @@ type Member struct {
 	Clock clock.Clock
 
 	cluster *Cluster
+	// Only exclusive faults use these two.
 	peerURL string
+	moves   int
 
 	mutex     sync.Mutex
 	binary    string

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -179,6 +180,38 @@ func (c *Cluster) Add(ctx context.Context, member *Member) error {
 			return err
 		}
 	}
+}
+
+// Move registers another peer port for the member, and restarts it there. Its --initial-cluster stays as it is.
+func (c *Cluster) Move(ctx context.Context, member *Member) error {
+	member.moves++
+	former, url := member.peerURL, c.url(member.Host, peerPort+member.moves)
+	var id uint64 // The former URL no longer finds it after an attempt that has timed out and taken effect.
+	err := c.Retry(ctx, func(ctx context.Context, connection *grpc.ClientConn) error {
+		if id == 0 {
+			ids, err := c.memberIDs(ctx, connection)
+			if id = ids[member]; err != nil {
+				return err
+			}
+		}
+		request := &etcdserverpb.MemberUpdateRequest{ID: id, PeerURLs: []string{url}}
+		_, err := etcdserverpb.NewClusterClient(connection).MemberUpdate(ctx, request)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("cannot move %s: %w", member, err)
+	}
+	log.Printf("%s moves to %s", member, url)
+	member.change(func() {
+		member.stop()
+		member.peerURL = url
+		for index, argument := range member.arguments {
+			if option, found := strings.CutSuffix(argument, "-peer-urls="+former); found {
+				member.arguments[index] = option + "-peer-urls=" + url
+			}
+		}
+	})
+	return nil
 }
 
 // Wipe erases a member's disk and brings the member back as the server's manual says.

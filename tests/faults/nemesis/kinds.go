@@ -78,6 +78,7 @@ var Kinds = []Kind{
 	{Name: "operator-rollback-majority", inject: rollBackMajority, Exclusive: true, Needs: workload.Rallypoint, StopsService: true, RunsAlone: true},
 	{Name: "operator-clone", inject: cloneMember, Exclusive: true, Needs: workload.Rallypoint},
 	{Name: "operator-swap", inject: swapDisks, Exclusive: true, Needs: workload.Rallypoint, StopsService: true},
+	{Name: "operator-move", inject: moveMember, Exclusive: true, Needs: workload.Rallypoint, StopsService: true},
 	{Name: "operator-join", inject: joinMembers, Exclusive: true, Needs: workload.Joining},
 	{Name: "operator-resize", inject: resize, Exclusive: true, Needs: workload.Joining},
 

@@ -114,6 +114,48 @@ func swapDisks(f *fault) error {
 	return f.awaitHealth(pair...)
 }
 
+// moveMember gives a member another peer URL while a minority is down or cut off. When that returns, as many of the
+// others are down, so the quorum needs the member that has moved.
+func moveMember(f *fault) error {
+	members := f.pick(f.cluster.Nodes)
+	minority := (f.cluster.Nodes - 1) / 2
+	moved, away, informed := members[0], members[1:1+minority], members[1+minority:1+2*minority]
+	isCutOff := f.random.Intn(2) == 0
+	f.describe("%s without %v, cut off: %t", moved, away, isCutOff)
+	var bringBack func()
+	if isCutOff {
+		bringBack = f.cluster.Network.Cut(bothWays(leaving(away)))
+	} else {
+		bringBack = killEach(away)
+	}
+	err := f.cluster.Move(f.ctx, moved)
+	if err == nil {
+		err = f.awaitWrites(moved)
+	}
+	restart := killEach(informed)
+	bringBack()
+	if err == nil {
+		err = f.awaitWrites(away...)
+	}
+	restart()
+	if err != nil {
+		return err
+	}
+	return f.awaitHealth(members...)
+}
+
+func killEach(members []*cluster.Member) (restart func()) {
+	var restarts []func()
+	for _, member := range members {
+		restarts = append(restarts, member.Kill())
+	}
+	return func() {
+		for _, restart := range restarts {
+			restart()
+		}
+	}
+}
+
 // joinMembers lets a removed member and the spare ask to join at the same time.
 func joinMembers(f *fault) error {
 	member := f.pickOne()

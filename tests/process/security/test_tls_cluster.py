@@ -8,9 +8,10 @@ import ssl
 import subprocess
 from typing import Any
 
+import pytest
 from certificates import Certificates
 from cluster import request, wait_for
-from load import KeyWriter
+from load import KeyWriter, write_until_done
 from v3 import V3
 
 
@@ -44,7 +45,7 @@ def test_printed_commands_start_a_cluster_that_grows_and_fails_over(make_cluster
 
 
 def test_plain_cluster_changes_to_tls_under_writes(cluster: Any, binary: str) -> None:
-    """These are the steps of docs/operations/tls.md."""
+    """Each port accepts both schemes for a while."""
     certificates = Certificates(binary, cluster.base / "certs")
     writer = KeyWriter("writer", cluster.nodes)
     writer.start()
@@ -77,6 +78,44 @@ def test_plain_cluster_changes_to_tls_under_writes(cluster: Any, binary: str) ->
     writer.finish()
     for node in cluster.nodes:
         writer.check(node)
+        assert b"requires TLS" in request(node.peer_port, "GET", "/").body
+
+
+@pytest.mark.parametrize("way", ["one member after the other", "certificates, then all URLs, then all ports"])
+def test_plain_peers_change_to_tls_as_in_etcd(cluster: Any, binary: str, way: str) -> None:
+    """No port accepts both schemes, so two members that differ can connect only in one direction."""
+    certificates = Certificates(binary, cluster.base / "certs")
+    api = V3(cluster.nodes[0])
+    ids = {member["name"]: member["ID"] for member in api.post("/cluster/member/list")["members"]}
+
+    def give_certificate(node: Any) -> None:
+        certificates.add_member(node.name)
+        node.tls_arguments = [word for word in certificates.member_arguments(node.name) if word.startswith("--peer-")]
+
+    def update(node: Any) -> None:
+        url = node.peer_url.replace("http:", "https:")
+        write_until_done(cluster.nodes[0], "/before-update")
+        api.post("/cluster/member/update", {"ID": ids[node.name], "peerURLs": [url]})
+
+    def restart(node: Any) -> None:
+        node.terminate()
+        for other in cluster.others(node):
+            write_until_done(other, f"/without-{node.name}")
+        write_until_done(node.start().wait_healthy(), f"/with-{node.name}")
+
+    if way != "one member after the other":
+        for node in cluster.nodes:
+            give_certificate(node)
+            restart(node)
+        for node in cluster.nodes:
+            update(node)
+    for node in cluster.nodes:
+        if way == "one member after the other":
+            give_certificate(node)
+            update(node)
+        node.peer_url = node.peer_url.replace("http:", "https:")
+        restart(node)
+    for node in cluster.nodes:
         assert b"requires TLS" in request(node.peer_port, "GET", "/").body
 
 

@@ -112,8 +112,9 @@ TEST(Frame, AHttpRequestIsCalledByItsName) {
 }
 
 TEST(Frame, HelloWelcomeAndRejectSurviveTheWay) {
-  const Hello hello{kPeerProtocolVersion, Lane::kBulk, 7, NodeId(UINT64_MAX), NodeId(9), DirectoryId(10), 11, {"10.0.0.1:2380", "[::1]:2380"}};
-  EXPECT_EQ(encode_hello(hello).size(), kHelloBytes + 8 + 1 + 14 + 11 + 8);
+  const Hello hello{kPeerProtocolVersion, Lane::kBulk, 7, NodeId(UINT64_MAX), NodeId(9), DirectoryId(10), 11, {"10.0.0.1:2380", "[::1]:2380"},
+                    12, true, {Term(13), Index(14)}, true};
+  EXPECT_EQ(encode_hello(hello).size(), kHelloBytes + 8 + 1 + 14 + 11 + 8 + 17);
   EXPECT_EQ(decode_hello(encode_hello(hello).substr(0, kHelloBytes)).value().founding, 0u) << "of the first version";
   EXPECT_TRUE(decode_hello(encode_hello(hello).substr(0, kHelloBytes + 8)).value().endpoints.empty()) << "of the second";
   EXPECT_EQ(decode_hello(encode_hello(hello)).value(), hello);
@@ -131,7 +132,7 @@ TEST(Frame, AHelloTellsSoManyEndpointsAndCutOnesAreErrors) {
   const std::string bytes = encode_hello(hello);
   const std::vector<std::string> told(hello.endpoints.begin() + 1, hello.endpoints.end() - 1);
   EXPECT_EQ(decode_hello(bytes).value().endpoints, told);
-  const size_t released_size = bytes.size() - sizeof hello.process;
+  const size_t released_size = bytes.size() - sizeof hello.process - sizeof hello.log_end - sizeof hello.takes_answers;
   EXPECT_EQ(decode_hello(bytes.substr(0, released_size)).value().endpoints, told) << "of the third version";
   for (size_t size = kHelloBytes + 9; size < released_size; ++size) EXPECT_FALSE(decode_hello(bytes.substr(0, size)).is_ok()) << size;
   std::string many = bytes;

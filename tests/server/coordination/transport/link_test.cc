@@ -64,6 +64,48 @@ TEST(Transport, AMemberThatOnlyTheCallerKnowsIsAnsweredWhileItIsConnected) {
   EXPECT_TRUE(eventually([&] { return b.transport.stats().inbound == 0 && b.transport.stats().links_up == 0; }));
 }
 
+ClusterFacts facts_at(uint64_t index, std::vector<PeerAddress> peers) { return {std::move(peers), {}, 0, {Term(1), Index(index)}}; }
+
+TransportOptions options_of_process(uint64_t id, uint64_t process) {
+  TransportOptions options = test_options(id);
+  options.process = process;
+  return options;
+}
+
+TEST(Transport, OnlyACallerWithANewerLogTellsANewAddress) {
+  const ClusterFacts facts = facts_at(5, {{NodeId(2), {"old:1"}}});
+  const auto tells = [&](uint64_t from, const char* endpoint, raft::EntryId log_end) {
+    return tells_new_address({.from = NodeId(from), .to = NodeId(1), .directory = {}, .endpoints = {endpoint}, .log_end = log_end}, facts);
+  };
+  EXPECT_TRUE(tells(2, "new:1", {Term(1), Index(6)}));
+  EXPECT_TRUE(tells(2, "new:1", {Term(2), Index(4)}));
+  EXPECT_FALSE(tells(2, "new:1", {Term(1), Index(5)}));
+  EXPECT_FALSE(tells(2, "new:1", {}));
+  EXPECT_FALSE(tells(2, "old:1", {Term(1), Index(6)}));
+  EXPECT_FALSE(tells(3, "new:1", {Term(1), Index(6)}));
+}
+
+TEST(Transport, OnlyAMemberWhoseUrlIsChangingTakesAnswers) {
+  const TransportOptions plain = test_options(1);
+  const auto needs = [&](const char* own, const char* other) {
+    return needs_answers(plain, {"a:1"}, facts_at(1, {{NodeId(1), {own}}, {NodeId(2), {other}}}));
+  };
+  EXPECT_FALSE(needs("a:1", "b:1"));
+  EXPECT_TRUE(needs("a:2", "b:1"));
+  EXPECT_TRUE(needs("a:1", "https://b:1"));
+}
+
+TEST(Transport, AMemberThatHasMovedReplacesTheProcessAtItsFormerAddress) {
+  TestNode a(options_of_process(1, 1)), stale(options_of_process(2, 2)), moved(options_of_process(2, 3));
+  for (TestNode* node : {&a, &stale}) node->transport.set_cluster(facts_at(1, {{a.id, {a.address()}}, {stale.id, {stale.address()}}}));
+  ASSERT_TRUE(a.wait_up(stale.id));
+  moved.transport.set_cluster(facts_at(2, {{a.id, {a.address()}}, {moved.id, {moved.address()}}}));
+  EXPECT_TRUE(eventually([&] {
+    a.transport.send({heartbeat(a.id, moved.id, 1)});
+    return moved.recorder.look([&] { return !moved.recorder.messages.empty(); });
+  }));
+}
+
 TEST(Transport, WhoDoesNotSayWhereItIsIsNotDialled) {
   TestNode a(test_options(1)), b(test_options(2));
   b.know({{b.id, {b.address()}}});

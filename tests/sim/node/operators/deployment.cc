@@ -13,9 +13,10 @@ unsigned draw_size(Random& random) {
   return kSizes[random.below(std::size(kSizes))];
 }
 
-std::string initial_cluster_of(size_t machines) {
+std::string initial_cluster_of(const Site& site, size_t machines) {
   std::string text = "--initial-cluster=";
-  for (size_t i = 0; i < machines; ++i) text += (i == 0 ? "" : ",") + name_of(i) + "=" + url_of(i);
+  for (size_t i = 0; i < machines; ++i)
+    text += (i == 0 ? "" : ",") + name_of(i) + "=http://" + site.address_of(i);
   return text;
 }
 
@@ -48,9 +49,10 @@ size_t Deployment::founders() const {
 }
 
 void Deployment::set_command_line(size_t index, const std::vector<std::string>& own) {
-  std::vector<std::string> arguments = {"--name=" + name_of(index), std::string("--data-dir=") + kDataDir,
-                                        "--listen-peer-urls=http://0.0.0.0:2380",
-                                        "--initial-advertise-peer-urls=" + url_of(index), "--allow-join"};
+  std::vector<std::string> arguments = {
+      "--name=" + name_of(index), std::string("--data-dir=") + kDataDir,
+      "--listen-peer-urls=http://0.0.0.0:" + std::to_string(site_.port_numbers[index]),
+      "--initial-advertise-peer-urls=http://" + site_.address_of(index), "--allow-join"};
   if (has_size_file) arguments.emplace_back("--wanted-size-file=size");
   if (has_restore_from_) arguments.emplace_back("--restore-from=backups");
   arguments.insert(arguments.end(), own.begin(), own.end());
@@ -59,20 +61,26 @@ void Deployment::set_command_line(size_t index, const std::vector<std::string>& 
 }
 
 void Deployment::give_first_options(size_t index) {
-  if (!has_size_file && index < listed_) return set_command_line(index, {initial_cluster_of(listed_)});
+  if (!has_size_file && index < listed_) return set_command_line(index, {initial_cluster_of(site_, listed_)});
   std::vector<size_t> first(listed_);
   std::iota(first.begin(), first.end(), 0);
   give_join(index, first);
 }
 
 void Deployment::give_existing_state(size_t index) {
-  set_command_line(index, {initial_cluster_of(kServers), "--initial-cluster-state=existing"});
+  set_command_line(index, {initial_cluster_of(site_, kServers), "--initial-cluster-state=existing"});
 }
 
 void Deployment::give_join(size_t index, const std::vector<size_t>& peers) {
   std::string option = "--join=";
-  for (const size_t peer : peers) option += (peer == peers.front() ? "" : ",") + name_of(peer) + ":2380";
+  for (const size_t peer : peers) option += (peer == peers.front() ? "" : ",") + site_.address_of(peer);
   set_command_line(index, {option});
+}
+
+void Deployment::move(size_t index, uint16_t port) {
+  site_.say(index, "moves to the port ", port);
+  site_.port_numbers[index] = port;
+  for (size_t i = 0; i < kServers; ++i) give_first_options(i);
 }
 
 void Deployment::restore(size_t index, const Backup& backup) {

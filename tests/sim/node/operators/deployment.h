@@ -23,6 +23,8 @@ class Deployment {
   /// etcd's options for a member that was added.
   void give_existing_state(size_t machine);
   void give_join(size_t machine, const std::vector<size_t>& peers);
+  /// Gives a stopped machine another peer port, and all machines their first options with that port.
+  void move(size_t machine, uint16_t port);
   void restore(size_t machine, const Backup& backup);
   /// Leaves the file as `recover`, `retire` and `revive` do. The member makes its own checks.
   void request(size_t machine, server::OperatorRequest::Kind kind, const std::string& file = {});

@@ -34,7 +34,7 @@ void Links::deliver(NodeId peer, bool is_urgent, Action action) {
     connection->callee_heard_at = site.world.now();
     action(*callee);
   };
-  site_.world.network->send(machine_, link->second.machine, is_urgent, std::move(arrive));
+  site_.world.network->send(machine_, link->second.connection->to, is_urgent, std::move(arrive));
 }
 
 void Links::start() {
@@ -58,7 +58,7 @@ void Links::set_cluster(server::ClusterFacts facts) {
   for (const server::PeerAddress& peer : facts_.peers) {
     if (peer.id == options_.self) continue;
     const auto [link, is_new] = links_.try_emplace(peer.id);
-    link->second.machine = machine_of(peer.endpoints.front());
+    link->second.endpoints = peer.endpoints;
     link->second.is_guest = false;
     if (is_new) dial(peer.id);
   }
@@ -90,16 +90,21 @@ void Links::dial(NodeId peer) {
                       .to = peer,
                       .directory = options_.directory,
                       .founding = facts_.founding,
-                      .endpoints = {},
-                      .process = options_.process};
-  for (const server::PeerAddress& address : facts_.peers)
-    if (address.id == options_.self) hello.endpoints = address.endpoints;
+                      .endpoints = facts_.endpoints_of(options_.self),
+                      .process = options_.process,
+                      .log_end = facts_.log_end};
+  const auto caller = inbound_.find(peer);
+  const bool has_moved = caller != inbound_.end() && server::tells_new_address(caller->second->hello, facts_);
+  const std::vector<server::HostPort>& endpoints =
+      has_moved ? caller->second->hello.endpoints : link.endpoints;
+  const server::HostPort endpoint = endpoints[link.dials++ % endpoints.size()];
+  if (has_moved) site_.world.counters.add("addresses learned from a hello");
   link.process = 0;
-  link.connection =
-      std::make_shared<Connection>(Connection{std::move(hello), machine_, link.machine, weak_from_this()});
+  link.connection = std::make_shared<Connection>(
+      Connection{std::move(hello), machine_, machine_of(endpoint), weak_from_this()});
   site_.world.network->send(
-      machine_, link.machine, true, [&site = site_, connection = link.connection, peer] {
-        const auto callee = site.ports[connection->to].lock();
+      machine_, link.connection->to, true, [&site = site_, connection = link.connection, peer, endpoint] {
+        const auto callee = site.port_at(endpoint);
         const Greeting greeting = callee == nullptr ? Greeting() : callee->greet(connection);
         reply(site, connection,
               [peer, greeting](Links& caller, Link& one) { caller.on_greeting(one, peer, greeting); });
@@ -173,7 +178,7 @@ Links::Greeting Links::greet(const ConnectionPtr& connection) {
   if (const ConnectionPtr old = std::exchange(inbound_[hello.from], connection)) reset(site_, old);
   if (!links_.contains(hello.from) && !hello.endpoints.empty()) {
     Link& guest = links_[hello.from];
-    guest.machine = machine_of(hello.endpoints.front());
+    guest.endpoints = hello.endpoints;
     guest.is_guest = true;
   }
   if (const auto link = links_.find(hello.from); link != links_.end() && link->second.connection == nullptr)

@@ -1,5 +1,6 @@
 // Links: the peer port and the connections of one member, as server/coordination/transport/ keeps them. It
-// dials each peer at its registered URL, whoever runs there, and judge_hello() decides about each connection.
+// dials each peer at its registered URLs, or at newer ones that the peer has told, whoever runs there.
+// judge_hello() decides about each connection.
 // Everything travels over the Network, also refusals and resets. One connection stands for both lanes.
 #pragma once
 
@@ -21,7 +22,6 @@ class Links : public std::enable_shared_from_this<Links> {
   void start();
   /// Without `power`, the callers are not told.
   void stop(bool has_power);
-  /// The endpoints are URLs.
   void set_cluster(server::ClusterFacts facts);
   void send(raft::Message message);
   void send_app(NodeId to, uint8_t type, Bytes payload);
@@ -37,7 +37,8 @@ class Links : public std::enable_shared_from_this<Links> {
   };
   using ConnectionPtr = std::shared_ptr<Connection>;
   struct Link {
-    size_t machine = 0;
+    std::vector<server::HostPort> endpoints;
+    size_t dials = 0;  ///< Each one takes the next endpoint.
     bool is_guest = false;
     ConnectionPtr connection;
     uint64_t process = 0;  ///< of the peer; 0 exactly while the link is down

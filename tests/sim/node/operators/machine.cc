@@ -279,8 +279,8 @@ void Machine::send_questions(const server::Questions& questions,
     const size_t to = machine_of(url);
     NODE_REQUIRE(!volume_->past().is_drill, rule::kDrill, "it asks", url);
     survey->push_back({url, Status::unavailable(url + ": no answer in time"), {}});
-    world_.network->send(index_, to, false, [this, i, to, take, question = questions.join_request] {
-      const auto port = site_.ports[to].lock();
+    world_.network->send(index_, to, false, [this, i, to, url, take, question = questions.join_request] {
+      const auto port = site_.port_at(url);
       auto bytes = port == nullptr ? std::nullopt : std::optional(port->answer(question));
       world_.network->send(to, index_, false, [i, take, bytes = std::move(bytes)] { take(i, bytes); });
     });

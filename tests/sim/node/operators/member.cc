@@ -1,6 +1,5 @@
 #include "tests/sim/node/operators/member.h"
 
-#include "server/coordination/cluster_info.h"
 #include "tests/sim/node/member_settings.h"
 #include "tests/sim/node/operators/machine.h"
 
@@ -14,15 +13,6 @@ struct FatalError {
 
 [[noreturn]] void throw_fatal_error(const Status& status) {
   throw FatalError{status};
-}
-
-server::ClusterFacts facts_of(const server::StateMachine& state) {
-  const pb::ClusterInfo info = server::cluster_info_of(state.applied().membership);
-  server::ClusterFacts facts{{}, {}, state.founding()};
-  for (const auto& member : info.members())
-    facts.peers.push_back({NodeId(member.id()), {member.peer_urls(0)}});
-  for (const uint64_t id : info.removed()) facts.removed.emplace_back(id);
-  return facts;
 }
 
 }  // namespace
@@ -60,7 +50,7 @@ void Member::start() {
   measure_disk();
   if (cluster_id_ == 0) return;
   site_.checker->on_identity(record_, state());
-  links_->set_cluster(facts_of(state()));
+  links_->set_cluster(member_->cluster_facts());
 }
 
 server::MemberExecutor Member::executor() {
@@ -94,7 +84,9 @@ server::MemberNetwork Member::network() {
   callbacks.send_app = [this](NodeId to, uint8_t type, Bytes payload) {
     links_->send_app(to, type, std::move(payload));
   };
-  callbacks.members_changed = [this](const server::StateMachine& now) { links_->set_cluster(facts_of(now)); };
+  callbacks.members_changed = [this](const server::StateMachine&) {
+    links_->set_cluster(member_->cluster_facts());
+  };
   return callbacks;
 }
 
@@ -124,7 +116,7 @@ void Member::describe(pb::ClusterAnswer description, uint64_t cluster_id) {
   if (cluster_id == cluster_id_) return;
   cluster_id_.set(cluster_id);
   site_.checker->on_identity(record_, state());
-  links_->set_cluster(facts_of(state()));
+  links_->set_cluster(member_->cluster_facts());
 }
 
 void Member::set_wanted_size(unsigned size) {
@@ -144,7 +136,7 @@ void Member::on_app(NodeId from, uint8_t type, Bytes payload) {
 }
 
 void Member::on_stranger(const server::Hello& hello) {
-  news_.callers.insert(news_.callers.end(), hello.endpoints.begin(), hello.endpoints.end());
+  for (const server::HostPort& endpoint : hello.endpoints) news_.callers.push_back("http://" + endpoint);
   machine_.on_news();
 }
 
@@ -192,6 +184,14 @@ void Member::remove_member(NodeId id) {
   server::ChangeMember change;
   change.kind = server::ChangeMember::Kind::kRemove;
   change.id = id.value();
+  submit(std::move(change));
+}
+
+void Member::update_member(NodeId id, const std::string& url) {
+  server::ChangeMember change;
+  change.kind = server::ChangeMember::Kind::kUpdate;
+  change.id = id.value();
+  change.peer_urls = {url};
   submit(std::move(change));
 }
 

@@ -37,6 +37,7 @@ class Member final : public std::enable_shared_from_this<Member>,
   // For clients and the operator.
   void put(const std::string& key, const std::string& value);
   void remove_member(NodeId id);
+  void update_member(NodeId id, const std::string& url);
   [[nodiscard]] uint64_t cluster_id() const { return cluster_id_; }
   [[nodiscard]] bool is_leader() const { return member_->loop().view().is_leader(); }
   [[nodiscard]] const server::StateMachine& state() const { return member_->loop().machine(); }

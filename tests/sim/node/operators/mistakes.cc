@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "server/common/threads/snapshot_point.h"
+#include "server/coordination/cluster_info.h"
 #include "server/state/state_check.h"
 #include "tests/sim/node/network.h"
 
@@ -25,6 +26,9 @@ Mistakes::Mistakes(Site& site, Deployment& deployment)
   for (const auto kind : {&Mistakes::roll_back_all, &Mistakes::lose_all, &Mistakes::recover_behind_cut,
                           &Mistakes::recover_on_two_of_five})
     if (!is_careful_ && random_.chance(1, 3)) kinds_.push_back(kind);
+  // Copies and backups would keep the former URLs, so members move only in runs that keep all directories.
+  if (is_careful_ && !deployment.has_size_file && random_.chance(1, 2))
+    kinds_ = {&Mistakes::crash, &Mistakes::partition, &Mistakes::move, &Mistakes::move};
   if (random_.chance(1, 2)) site.on_vote = [this](size_t voter) { cut_off_voter(voter); };
 }
 
@@ -173,6 +177,44 @@ void Mistakes::change_options() {
   else
     deployment_.give_join(index, {other});
   stop_for(machine, world_.between({}, Duration::seconds(1)));
+}
+
+/// Another member often misses the change. Each machine moves once, because a request may take effect late.
+void Mistakes::move() {
+  Machine& machine = pick();
+  if (machine.cluster_id() == 0 || is_moved_[machine.index()]) return;
+  const pb::ClusterAnswer own = machine.member()->report();
+  if (std::cmp_less(own.voters_size(), deployment_.wanted_size)) return;
+  is_moved_[machine.index()] = true;
+  Machine& other = pick();
+  if (random_.chance(1, 3))
+    partition();
+  else if (&other != &machine)
+    stop_for(other, world_.between({}, Duration::seconds(8)));
+  finish_move(machine, NodeId(own.self().id()));
+}
+
+/// Repeats `member update` until some member has applied it, also after the trouble. Then it restarts the
+/// machine at that URL.
+void Mistakes::finish_move(Machine& machine, NodeId id) {
+  constexpr uint16_t kNewPort = kFirstPeerPort + 10;
+  const std::string url = "http://" + name_of(machine.index()) + ":" + std::to_string(kNewPort);
+  const auto has_applied_it = [&](const auto& one) {
+    if (one->cluster_id() == 0) return false;
+    const pb::ClusterInfo info = server::cluster_info_of(one->member()->state().applied().membership);
+    const auto* listed = server::find_listed(info, id.value());
+    return listed != nullptr && listed->peer_urls(0) == url;
+  };
+  if (std::ranges::none_of(site_.machines, has_applied_it)) {
+    for (Machine* leader : deployment_.leaders()) leader->member()->update_member(id, url);
+    world_.scheduler.after(world_.between({}, Duration::millis(500)),
+                           [this, &machine, id] { finish_move(machine, id); });
+    return;
+  }
+  world_.counters.add("members moved");
+  machine.stop(random_.chance(1, 2) ? Machine::Stop::kKill : Machine::Stop::kPowerLoss);
+  deployment_.move(machine.index(), kNewPort);
+  machine.start();
 }
 
 // ---- Directories

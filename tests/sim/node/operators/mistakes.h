@@ -31,6 +31,7 @@ class Mistakes {
   void partition();
   void resize();
   void change_options();
+  void move();
   void wipe();
   void roll_back();
   void clone();
@@ -44,6 +45,7 @@ class Mistakes {
   void drill();
 
   void resize_to(unsigned size);
+  void finish_move(Machine& machine, NodeId id);
   void cut_off_voter(size_t voter);
   void mend_later();
   void wipe_if_allowed(Machine& machine);
@@ -69,6 +71,7 @@ class Mistakes {
   std::vector<std::unique_ptr<Volume>> copies_{kServers};  ///< by machine
   std::vector<std::shared_ptr<const Backup>> backups_;
   std::optional<std::pair<size_t, size_t>> swapped_;
+  std::vector<bool> is_moved_ = std::vector<bool>(kServers);  ///< by machine; also while it moves
   Instant quiet_until_;
 };
 

@@ -17,13 +17,14 @@ Counters make_counters() {
        "directories swapped", "disks wiped", "faults", "options changed", "restores by the manual",
        "restores of different backups", "restores of one backup", "rollbacks", "sizes changed", "drills",
        "losses with --restore-from", "recoveries asked of two members", "rollbacks of all members",
+       "members moved",
        // what the members do
        "clusters founded", "clusters recovered", "clusters restored", "hellos refused", "members joined",
        "members removed for the wanted size", "members removed on request", "members replaced",
        "rollbacks proved", "snapshots installed", "stops for a missing backup", "backups restored at a start",
        "directories set aside", "directories kept as the last copy", "holds for a recovered cluster",
        "rivals reported", "stops for another member's directory", "stops of clones",
-       "stops of members that are not listed",
+       "stops of members that are not listed", "addresses learned from a hello",
        // after healing
        "repairs by --join", "repairs by a new installation", "repairs by emptying a directory",
        "repairs by recover", "repairs by retire", "repairs by a choice of data",

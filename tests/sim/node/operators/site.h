@@ -1,5 +1,6 @@
 // Site: what the parts of a run with an operator share, besides the World. Machine K is named nK, and the
-// network delivers to it whatever is sent to the URL with that name. The last machine only runs clones.
+// network delivers to it whatever is sent to a URL with that name. It refuses that unless the URL has its
+// present port. The last machine only runs clones.
 #pragma once
 
 #include <functional>
@@ -19,12 +20,10 @@ class Machine;
 inline constexpr size_t kServers = 5;
 inline constexpr size_t kCloneMachine = kServers;
 inline constexpr size_t kMachines = kServers + 1;
+inline constexpr uint16_t kFirstPeerPort = 2380;
 
 inline std::string name_of(size_t machine) {
   return "n" + std::to_string(machine + 1);
-}
-inline std::string url_of(size_t machine) {
-  return "http://" + name_of(machine) + ":2380";
 }
 /// Takes a name or a URL.
 inline size_t machine_of(const std::string& text) {
@@ -41,6 +40,16 @@ struct Site {
   std::vector<std::weak_ptr<Links>> ports{kMachines};  ///< by machine; empty while its peer port is closed
   std::function<void(size_t machine)> on_vote = [](size_t) {};  ///< before it is sent
   std::optional<Instant> connected_since = Instant();           ///< empty while the network is cut
+  std::vector<uint16_t> port_numbers = std::vector<uint16_t>(kMachines, kFirstPeerPort);  ///< by machine
+
+  [[nodiscard]] std::string address_of(size_t machine) const {
+    return name_of(machine) + ":" + std::to_string(port_numbers[machine]);
+  }
+  /// Takes an address or a URL. Returns null if nobody listens there.
+  [[nodiscard]] std::shared_ptr<Links> port_at(const std::string& text) const {
+    const size_t machine = machine_of(text);
+    return text.ends_with(address_of(machine)) ? ports[machine].lock() : nullptr;
+  }
 
   template <class... Parts>
   void say(size_t machine, const Parts&... parts) const {
