@@ -56,6 +56,11 @@ void complete_initial_cluster(const OptionReading& reading) {
   if (advertised.empty()) advertised = is_listed ? own->peer_urls : options.listen_peer_urls;
   if (is_listed) {
     if (mean_the_same(advertised, own->peer_urls)) return;
+    // A member that has moved may keep the --initial-cluster of its first start.
+    if (has_member_data(options.data_dir)) {
+      own->peer_urls = advertised;
+      return;
+    }
     return reading.mistake.set("--initial-cluster gives member \"" + options.name + "\" the URLs " +
                                url_list_text(own->peer_urls) + ", but --initial-advertise-peer-urls is " +
                                url_list_text(advertised) + "; make them equal");

@@ -138,7 +138,7 @@ void Link::try_next_endpoint() {
   endpoint_ = endpoints_[next_endpoint_++];
   const Result<HandshakeRules> rules = rules_for_dialing(endpoint_, context_.options.tls);
   if (!rules.is_ok()) {
-    has_failed_in_tls_ = true;
+    is_turned_away_ = true;
     return skip_endpoint(endpoint_ + ": " + rules.status().message());
   }
   tls_ = *rules;
@@ -199,7 +199,7 @@ void Link::connect_from(size_t candidate) {
 
 void Link::note_connect_error(const error_code& error, const std::string& address) {
   const bool timed_out = error == asio::error::operation_aborted;
-  has_failed_in_tls_ = false;
+  is_turned_away_ = false;
   if (!is_guess_ && !is_local_trouble(error)) is_url_vacant_ = error == asio::error::connection_refused;
   if (error == asio::error::connection_refused) {
     any_refused_ = true;
@@ -231,7 +231,6 @@ void Link::secure() {
     const auto self = weak.lock();
     if (!self || dial != self->dial_) return;
     if (stream.is_ok()) return self->greet(std::move(*stream));
-    self->has_failed_in_tls_ = !self->is_handshake_slow();
     self->on_closed(Status::unavailable("TLS with " + self->tls_.host + ": " + stream.status().message()));
   });
 }
@@ -244,11 +243,12 @@ void Link::abandon_handshake() {
   ++dial_;  // The result of a TLS handshake that still runs is ignored.
   // If its hello arrived late, the peer would close the next connection in favour of this one.
   if (connection_) std::exchange(connection_, nullptr)->abort();
-  is_url_vacant_ = has_failed_in_tls_ = false;
+  is_url_vacant_ = false;
   on_closed(Status::unavailable("no handshake in time"));
 }
 
 void Link::end_failed_handshake() {
+  is_turned_away_ = handshaking_ && !is_handshake_slow();
   if (is_handshake_slow()) {
     ++slow_handshakes_;
     failures_ = 0;  // The handshake has taken longer than the longest backoff.
@@ -319,7 +319,7 @@ Status Link::on_frame(Frame frame) {
   connection_->established(context_.stats.of(peer_));
   process_ = welcome->process;
   seen_at_.reset();
-  is_url_vacant_ = has_failed_in_tls_ = false;
+  is_url_vacant_ = is_turned_away_ = false;
   up_ = was_up_ = true;
   handshaking_ = false;
   slow_handshakes_ = 0;

@@ -62,7 +62,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   /// The endpoint of the present connection.
   [[nodiscard]] const HostPort& endpoint() const { return endpoint_; }
   /// True if the last dial has failed for another reason than silence, so that no partition explains it.
-  [[nodiscard]] bool is_barred() const { return is_url_vacant_ || has_failed_in_tls_; }
+  [[nodiscard]] bool is_barred() const { return is_url_vacant_ || is_turned_away_; }
   /// The process that has welcomed this link. 0 if the link is down, or if the peer runs an older release.
   [[nodiscard]] uint64_t process() const { return up_ ? process_ : 0; }
 
@@ -110,7 +110,7 @@ class Link final : public PeerConnection::Owner, public std::enable_shared_from_
   std::optional<boost::asio::ip::address> seen_at_;  ///< for one dial
   bool is_seen_at_own_url_ = false;
   bool is_url_vacant_ = false;                       ///< the last dial by DNS was refused, or has reached another member
-  bool has_failed_in_tls_ = false;                   ///< in the last dial; also if this member has no certificate
+  bool is_turned_away_ = false;                      ///< the last handshake was ended, or needed TLS that this member lacks
   boost::asio::ip::address greeted_from_;            ///< this member's address in the last hello
   bool has_greeted_at_own_url_ = false;
   bool is_guess_ = false;                            ///< the present attempt uses it

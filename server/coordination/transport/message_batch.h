@@ -20,7 +20,8 @@ class MessageBatch {
   Status add(const Frame& frame, NodeId peer, NodeId self) {
     if (frame.type == FrameType::kApp) {
       if (frame.body.empty()) return Status::invalid_argument("an app frame without its type");
-      apps_.emplace_back(static_cast<uint8_t>(frame.body.data()[0]), frame.body.slice(1, frame.body.size() - 1));
+      apps_.emplace_back(static_cast<uint8_t>(frame.body.data()[0]),
+                         frame.body.slice(1, frame.body.size() - 1));
       return Status::ok();
     }
     if (frame.type != FrameType::kRaft)

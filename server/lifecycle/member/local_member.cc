@@ -51,15 +51,19 @@ ClusterFacts LocalMember::cluster_facts() const {
   const raft::SnapshotMeta& applied = loop_.machine().applied();
   const raft::Core& core = loop_.core();
   const pb::ClusterInfo info = cluster_info_of(applied.membership);
-  const pb::ClusterInfo logged = core.last_index() > applied.index ? cluster_info_of(core.membership()) : info;
-  ClusterFacts facts{{}, {}, loop_.machine().founding(), std::max(core.last_id(), {applied.term, applied.index})};
+  const pb::ClusterInfo logged =
+      core.last_index() > applied.index ? cluster_info_of(core.membership()) : info;
+  ClusterFacts facts{
+      {}, {}, loop_.machine().founding(), std::max(core.last_id(), {applied.term, applied.index})};
   for (const uint64_t id : info.removed()) facts.removed.emplace_back(id);
   for (const pb::ClusterInfo::Member& member : info.members()) {
-    std::vector<HostPort>& endpoints = facts.peers.emplace_back(PeerAddress{NodeId(member.id()), {}}).endpoints;
+    std::vector<HostPort>& endpoints =
+        facts.peers.emplace_back(PeerAddress{NodeId(member.id()), {}}).endpoints;
     for (const auto* listed : {find_listed(logged, member.id()), &member}) {
       if (listed == nullptr) continue;
       for (const std::string& text : listed->peer_urls())
-        if (const Result<Url> url = Url::parse(text); url.is_ok() && !std::ranges::contains(endpoints, url->host_port()))
+        if (const Result<Url> url = Url::parse(text);
+            url.is_ok() && !std::ranges::contains(endpoints, url->host_port()))
           endpoints.push_back(url->host_port());
     }
   }

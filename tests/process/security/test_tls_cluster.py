@@ -81,40 +81,25 @@ def test_plain_cluster_changes_to_tls_under_writes(cluster: Any, binary: str) ->
         assert b"requires TLS" in request(node.peer_port, "GET", "/").body
 
 
-@pytest.mark.parametrize("way", ["one member after the other", "certificates, then all URLs, then all ports"])
-def test_plain_peers_change_to_tls_as_in_etcd(cluster: Any, binary: str, way: str) -> None:
-    """No port accepts both schemes, so two members that differ can connect only in one direction."""
+@pytest.mark.parametrize("is_update_first", [True, False])
+def test_plain_peers_change_to_tls_one_after_the_other(cluster: Any, binary: str, is_update_first: bool) -> None:
+    """No port accepts both schemes, so a member with TLS and one without can connect only in one direction."""
     certificates = Certificates(binary, cluster.base / "certs")
     api = V3(cluster.nodes[0])
     ids = {member["name"]: member["ID"] for member in api.post("/cluster/member/list")["members"]}
-
-    def give_certificate(node: Any) -> None:
+    for node in cluster.nodes:
         certificates.add_member(node.name)
         node.tls_arguments = [word for word in certificates.member_arguments(node.name) if word.startswith("--peer-")]
-
-    def update(node: Any) -> None:
-        url = node.peer_url.replace("http:", "https:")
-        write_until_done(cluster.nodes[0], "/before-update")
-        api.post("/cluster/member/update", {"ID": ids[node.name], "peerURLs": [url]})
-
-    def restart(node: Any) -> None:
+        node.peer_url = node.peer_url.replace("http:", "https:")
+        update = {"ID": ids[node.name], "peerURLs": [node.peer_url]}
+        if is_update_first:
+            api.post("/cluster/member/update", update)
         node.terminate()
         for other in cluster.others(node):
             write_until_done(other, f"/without-{node.name}")
         write_until_done(node.start().wait_healthy(), f"/with-{node.name}")
-
-    if way != "one member after the other":
-        for node in cluster.nodes:
-            give_certificate(node)
-            restart(node)
-        for node in cluster.nodes:
-            update(node)
-    for node in cluster.nodes:
-        if way == "one member after the other":
-            give_certificate(node)
-            update(node)
-        node.peer_url = node.peer_url.replace("http:", "https:")
-        restart(node)
+        if not is_update_first:
+            api.post("/cluster/member/update", update)
     for node in cluster.nodes:
         assert b"requires TLS" in request(node.peer_port, "GET", "/").body
 
