@@ -65,6 +65,13 @@ Outcome run_command(const Command& command, const Words& words, const Process& p
     return {};
   }
   if (!run) return Outcome::bad_arguments(fmt::format("write the options after \"{}\"", command.name));
+  if (command.reach == Reach::kCluster)
+    if (Status status = check_environment(process.environment, app); !status.is_ok())
+      return Outcome::bad_arguments(status.message(), "Correct the variable or unset it.");
+  // Plain endpoints on the command line replace the certificates of the environment, as any flag does.
+  const auto is_plain = [](const std::string& endpoint) { return endpoint.starts_with("http://"); };
+  if (app.count("--endpoints") != 0 && app.count("--cacert") + app.count("--cert") == 0 && std::ranges::all_of(global.endpoints, is_plain))
+    global.cacert = global.cert = global.key = "";
   Words arguments = app.remaining();
   for (const std::string& argument : arguments)
     if (argument.size() > 1 && argument[0] == '-') return unknown_option(argument, app, command);

@@ -97,9 +97,9 @@ Result<std::string> read_password_file(const GlobalOptions& global) {
   if (!file)
     return Status::invalid_argument(
         fmt::format("can't read the password file {}: {}", path, std::strerror(errno)));
-  std::string content(size_t{64} << 10, '\0');
-  file.read(content.data(), static_cast<std::streamsize>(content.size()));
-  content.resize(static_cast<size_t>(file.gcount()));
+  const Result<std::string> read = read_to_end(file, kPasswordInputBytesMax, path);
+  if (!read.is_ok()) return read.status();
+  const std::string& content = *read;
   const Result<std::string> meant = saved_text::find_password(content);
   const std::string literal = saved_text::literal_first_line(content);
   const bool may_be_literal = !literal.empty() && literal.find('\0') == std::string::npos;
@@ -123,8 +123,9 @@ Outcome Context::prepare_credentials() {
       std::find_if(global.endpoints.begin(), global.endpoints.end(),
                    [](const std::string& endpoint) { return endpoint.starts_with("http://"); });
   if (plain != global.endpoints.end() && !(global.cacert.empty() && global.cert.empty()))
-    err << "Warning: the connection to " << *plain
-        << " is not encrypted. Write https:// to use the certificates.\n";
+    return Outcome::bad_arguments(
+        fmt::format("the connection to {} would not be encrypted, although certificates are given", *plain),
+        fmt::format("Write https://, or remove {0}cacert, {0}cert and their variables.", option_prefix));
 
   if (global.user.empty()) global.password.clear();
   if (global.user.empty() || !global.password.empty() || split_user(global.user, global.password)) return {};

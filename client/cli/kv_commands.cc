@@ -1,9 +1,8 @@
 // get, put, del, compact.
-#include <iterator>
-
 #include "client/cli/command.h"
 #include "client/cli/kv_requests.h"
 #include "client/cli/options.h"
+#include "client/cli/terminal.h"
 #include "client/cli/text.h"
 
 namespace rallypoint::client::cli {
@@ -31,8 +30,10 @@ Run declare_put(CLI::App& app) {
   declare_options(app, *options);
   return [options](Context& c) -> Outcome {
     if (c.arguments.size() == 1 && !options->ignore_value) {
-      c.arguments.emplace_back(std::istreambuf_iterator<char>(c.in), std::istreambuf_iterator<char>());
-      if (c.in.bad()) return {kExitIo, "can't read the value from the standard input", {}};
+      auto value = read_to_end(c.in, kRequestInputBytesMax, "the value on the standard input");
+      if (c.in.bad()) return {kExitIo, value.status().message(), {}};
+      if (!value.is_ok()) return {kExitInvalidInput, value.status().message(), "No member takes so much. Store the file elsewhere, and put its path."};
+      c.arguments.push_back(std::move(*value));
     }
     auto request = put_request(*options, c.arguments);
     if (!request.is_ok()) return bad_request(request.status());

@@ -8,6 +8,7 @@
 
 #include "client/cli/text.h"
 #include "raft/base/option_text.h"
+#include "raft/base/spelling.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -65,6 +66,44 @@ constexpr std::array<GlobalRow, 17> kGlobals = {{
 constexpr std::array kIgnoredWithValue = {"--keepalive-time", "--keepalive-timeout", "--discovery-srv-name",
                                           "--max-request-bytes", "--max-recv-bytes"};
 constexpr std::array kIgnoredFlags = {"--debug", "--insecure-discovery"};
+
+constexpr const char* kNoDiscovery = "DNS discovery is not supported; list the members in --endpoints";
+
+/// RALLYPOINT_* replaces ETCDCTL_*, so it comes last.
+constexpr std::array<std::string_view, 2> kClientPrefixes = {"ETCDCTL_", "RALLYPOINT_"};
+
+/// These are the names of etcdctl 2, without separators. With RALLYPOINT_, the first two are a member's.
+constexpr std::pair<std::string_view, std::string_view> kFormerVariables[] = {
+    {"etcdctlcertfile", "cert"},   {"etcdctlkeyfile", "key"},   {"etcdctlcafile", "cacert"},
+    {"etcdctlpeers", "endpoints"}, {"etcdctlusername", "user"}, {"rallypointusername", "user"}};
+
+std::string variable_of_option(std::string_view prefix, std::string_view option) {
+  std::string variable = upper(fmt::format("{}{}", prefix, option));
+  std::ranges::replace(variable, '-', '_');
+  return variable;
+}
+
+/// Returns the value, which is empty if the variable is not set.
+std::string find_variable(const std::vector<std::string>& environment, const std::string& name) {
+  for (const std::string& entry : environment)
+    if (entry.starts_with(name + "=")) return entry.substr(name.size() + 1);
+  return "";
+}
+
+/// Returns the option that a variable names, perhaps with a slip in one of its two parts, or an empty text.
+std::string_view option_meant_by(const std::string& variable, std::string_view prefix) {
+  const std::string letters = spelling::letters_of(variable), own = spelling::letters_of(prefix);
+  for (const auto& [former, option] : kFormerVariables)
+    if (letters == former && letters.starts_with(own)) return option;
+  const auto is_meant = [&](std::string_view option) {
+    const std::string known = spelling::letters_of(option);
+    if (letters.starts_with(own)) return spelling::is_slip_for(letters.substr(own.size()), known);
+    return letters.ends_with(known) && spelling::is_slip_for(letters.substr(0, letters.size() - known.size()), own);
+  };
+  for (const GlobalRow& row : kGlobals)
+    if (is_meant(row.name)) return row.name;
+  return is_meant("discovery-srv") ? "discovery-srv" : "";
+}
 
 Status parse_value(const std::string& text, std::string& value) {
   value = text;
@@ -208,16 +247,38 @@ void add_text(CLI::App& app, const std::string& name, std::string& value, const 
 }
 
 Status read_environment(const std::vector<std::string>& environment, GlobalOptions& options) {
-  for (const std::string_view prefix : {"ETCDCTL_", "RALLYPOINT_"}) {
+  for (const std::string_view prefix : kClientPrefixes) {
     for (const GlobalRow& row : kGlobals) {
-      std::string variable(prefix);
-      for (const char c : std::string_view(row.name))
-        variable += c == '-' ? '_' : static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-      for (const std::string& entry : environment) {
-        if (!entry.starts_with(variable + "=") || entry.size() == variable.size() + 1) continue;
-        if (Status status = set_global(options, row, entry.substr(variable.size() + 1)); !status.is_ok())
-          return Status::invalid_argument("environment variable " + variable + ": " + status.message());
-      }
+      const std::string variable = variable_of_option(prefix, row.name);
+      const std::string value = find_variable(environment, variable);
+      if (value.empty()) continue;
+      if (Status status = set_global(options, row, value); !status.is_ok())
+        return Status::invalid_argument("environment variable " + variable + ": " + status.message());
+    }
+  }
+  return Status::ok();
+}
+
+Status check_environment(const std::vector<std::string>& environment, const CLI::App& app) {
+  const auto is_given = [&](std::string_view option) {
+    return app.count(fmt::format("--{}", option)) != 0 || std::ranges::any_of(kClientPrefixes, [&](auto prefix) {
+             return !find_variable(environment, variable_of_option(prefix, option)).empty();
+           });
+  };
+  for (const std::string& entry : environment) {
+    const size_t equals = entry.find('=');
+    if (equals == std::string::npos || equals + 1 == entry.size()) continue;
+    const std::string name = entry.substr(0, equals);
+    const auto refuse = [&](const std::string& why) {
+      return Status::invalid_argument(fmt::format("environment variable {}: {}", name, why));
+    };
+    if (name == "ETCDCTL_API" && option_text::trim(entry.substr(equals + 1)) == "2")
+      return refuse("the commands use only the v3 API, which has other keys than the v2 API");
+    for (const std::string_view prefix : kClientPrefixes) {
+      const std::string_view option = option_meant_by(name, prefix);
+      if (option == "discovery-srv") return refuse(kNoDiscovery);
+      if (!option.empty() && !is_given(option))
+        return refuse("it names no option; write " + variable_of_option(prefix, option));
     }
   }
   return Status::ok();
@@ -233,9 +294,7 @@ void add_global_options(CLI::App& app, GlobalOptions& options) {
   add(
       app, "-d,--discovery-srv",
       [](const std::string& domain) {
-        if (!domain.empty())
-          throw CLI::ValidationError("--discovery-srv",
-                                     "DNS discovery is not supported; list the members in --endpoints");
+        if (!domain.empty()) throw CLI::ValidationError("--discovery-srv", kNoDiscovery);
       },
       "", "")
       ->group("");

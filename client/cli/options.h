@@ -26,6 +26,9 @@ void add_text(CLI::App& app, const std::string& name, std::string& value, const 
 
 /// The environment's first (ETCDCTL_*, then RALLYPOINT_*, which wins), so that the command line's wins.
 Status read_environment(const std::vector<std::string>& environment, GlobalOptions& options);
+/// Refuses a variable that a command for a cluster would not obey: one that asks for discovery or the v2 API, and a
+/// wrong name of an option that is not given otherwise. `app` has parsed the command line.
+Status check_environment(const std::vector<std::string>& environment, const CLI::App& app);
 void add_global_options(CLI::App& app, GlobalOptions& options);
 /// Whether it is one of those (with or without =value); `takes_value`: its value is the next word.
 bool is_global_option(const std::string& argument, bool& takes_value);

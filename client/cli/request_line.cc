@@ -8,6 +8,9 @@
 namespace rallypoint::client::cli {
 namespace {
 
+/// A line with more words is refused. Each word takes far more memory and time than its bytes.
+constexpr size_t kRequestWordsMax = 1000;
+
 /// These separate words. The vertical tab and the spaces beyond ASCII do not.
 constexpr std::string_view kWordSeparators = " \t\n\f\r";
 
@@ -107,6 +110,8 @@ Result<Words> request_words(std::string_view line, QuotedParts parts) {
   Words words;
   bool takes_options = true;
   for (size_t start = 0; (start = line.find_first_not_of(kWordSeparators)) != std::string_view::npos;) {
+    if (words.size() == kRequestWordsMax)
+      return Status::invalid_argument("the line has more than 1000 words");
     line.remove_prefix(start);
     Result<std::string> word =
         takes_options && line.starts_with('-') ? take_joined(line) : take_word(line, parts);

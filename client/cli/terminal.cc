@@ -10,6 +10,8 @@
 
 #include "client/cli/text.h"
 #include "client/cli/visible_stream.h"
+#include "raft/base/option_text.h"
+#include "raft/base/quantity.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -56,28 +58,51 @@ bool is_terminal(const std::istream& in) {
   return &in == &std::cin && ::isatty(STDIN_FILENO) == 1;
 }
 
+Result<std::string> read_to_end(std::istream& in, size_t bytes_max, std::string_view source) {
+  std::string text;
+  for (std::array<char, 16 << 10> piece; in;) {
+    const auto count = static_cast<size_t>(in.read(piece.data(), piece.size()).gcount());
+    if (text.size() + count > bytes_max)
+      return Status::invalid_argument(std::string(source) + " is larger than " +
+                                      quantity::format_size(bytes_max));
+    text.append(piece.data(), count);
+  }
+  if (in.bad()) return Status::unavailable("can't read " + std::string(source));
+  return text;
+}
+
+std::optional<std::string> read_line(std::istream& in, size_t bytes_max) {
+  std::string line;
+  for (std::array<char, 4096> piece; line.size() <= bytes_max; in.clear()) {
+    const auto count = static_cast<size_t>(in.getline(piece.data(), piece.size()).gcount());
+    line.append(piece.data(), in.good() ? count - 1 : count);
+    // A full piece sets only the failbit.
+    if (in.rdstate() != std::ios::failbit && line.size() <= bytes_max) return line;
+  }
+  return std::nullopt;
+}
+
 bool ask_yes_or_no(std::string_view question, std::istream& in, std::ostream& err) {
   err << question << " [y/N] " << std::flush;
-  std::string answer;
-  std::getline(in, answer);
-  answer = upper(answer);
+  const std::string answer = upper(read_line(in, std::string_view("yes").size()).value_or(""));
   return answer == "Y" || answer == "YES";
 }
 
 Result<std::string> read_password(std::string_view prompt, std::istream& in, std::ostream& err) {
-  std::string line;
+  std::optional<HiddenInput> hidden;
   if (is_terminal(in)) {
-    const HiddenInput hidden;
+    hidden.emplace();
     err << prompt << std::flush;
-    std::getline(in, line);
-  } else {
-    std::getline(in, line);
   }
+  std::optional<std::string> line = read_line(in, kPasswordInputBytesMax);
+  if (!line)
+    return Status::invalid_argument("the line with the password is longer than " +
+                                    quantity::format_size(kPasswordInputBytesMax));
   constexpr std::string_view kByteOrderMark = "\xEF\xBB\xBF";
-  if (line.starts_with(kByteOrderMark)) line.erase(0, kByteOrderMark.size());
-  if (line.ends_with('\r')) line.pop_back();
-  if (line.empty()) return Status::invalid_argument("empty password");
-  return line;
+  if (line->starts_with(kByteOrderMark)) line->erase(0, kByteOrderMark.size());
+  std::string password(option_text::trim(*line));
+  if (password.empty()) return Status::invalid_argument("empty password");
+  return password;
 }
 
 }  // namespace rallypoint::client::cli

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "raft/base/quantity.h"
+#include "raft/base/spelling.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -259,23 +260,10 @@ std::optional<std::vector<std::string>> split_words(std::string_view line) {
 }
 
 std::string nearest(std::string_view word, const std::vector<std::string>& known) {
-  const auto distance = [](std::string_view a, std::string_view b) {
-    std::vector<size_t> row(b.size() + 1);
-    for (size_t j = 0; j <= b.size(); ++j) row[j] = j;
-    for (size_t i = 1; i <= a.size(); ++i) {
-      size_t diagonal = std::exchange(row[0], i);
-      for (size_t j = 1; j <= b.size(); ++j) {
-        const size_t replaced = diagonal + (a[i - 1] != b[j - 1]);
-        diagonal = row[j];
-        row[j] = std::min({replaced, row[j] + 1, row[j - 1] + 1});
-      }
-    }
-    return row[b.size()];
-  };
   std::string best;
   size_t best_distance = 1 + word.size() / 3;
   for (const std::string& candidate : known) {
-    const size_t d = word.size() >= 3 && candidate.starts_with(word) ? 1 : distance(word, candidate);
+    const size_t d = word.size() >= 3 && candidate.starts_with(word) ? 1 : spelling::edit_distance(word, candidate);
     if (d > best_distance || (d == best_distance && !best.empty())) continue;
     best = candidate;
     best_distance = d;

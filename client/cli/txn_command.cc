@@ -3,21 +3,35 @@
 
 #include "client/cli/command.h"
 #include "client/cli/request_line.h"
+#include "client/cli/terminal.h"
 #include "client/cli/txn_text.h"
 
 namespace rallypoint::client::cli {
 namespace {
 
-/// Lines up to an empty one, each given to `take`. OutOfRange: the input ended before.
-Status read_part(Context& c, const std::function<Status(const std::string&)>& take) {
-  for (std::string line; std::getline(c.in, line) && !c.in.eof();) {
-    if (trimmed_line(line).empty()) return Status::ok();
+/// No member takes more operations in a list (--max-txn-ops).
+constexpr size_t kTxnPartLinesMax = 100'000;
+
+/// Gives the lines up to an empty one to `take`. OutOfRange: the input ended before. It reads them all first,
+/// because parsing is too slow to reach a limit quickly. `bytes_left` is shared by the three parts.
+Status read_part(Context& c, size_t& bytes_left, const std::function<Status(const std::string&)>& take) {
+  Words lines;
+  while (true) {
+    std::optional<std::string> line = read_line(c.in, bytes_left);
+    if (!line) return Status::invalid_argument("the transaction is larger than 32MiB, which no member takes");
+    bytes_left -= line->size();
+    if (!c.in.good() || trimmed_line(*line).empty()) break;
+    if (lines.size() == kTxnPartLinesMax)
+      return Status::invalid_argument("a part of the transaction has more than 100000 lines, which no member takes");
+    lines.push_back(std::move(*line));
+  }
+  for (const std::string& line : lines) {
     if (has_typographic_quote(line))
       c.err << "Warning: typographic quotes are a part of the key or value in " << trimmed_line(line)
             << "; write \" for a quote, or put the whole word in \" if they are meant.\n";
     RALLY_RETURN_IF_ERROR(take(line));
   }
-  return Status(Code::kOutOfRange, "EOF");
+  return c.in.good() ? Status::ok() : Status(Code::kOutOfRange, "EOF");
 }
 
 Run declare_txn(CLI::App& app) {
@@ -36,14 +50,15 @@ Run declare_txn(CLI::App& app) {
         return op.status();
       };
     };
+    size_t bytes_left = kRequestInputBytesMax;
     ask("compares:");
-    Status status = read_part(c, [&](const std::string& line) {
+    Status status = read_part(c, bytes_left, [&](const std::string& line) {
       auto compare = parse_compare(line);
       if (compare.is_ok()) *request.add_compare() = std::move(*compare);
       return compare.status();
     });
-    if (status.is_ok()) ask("success requests (get, put, del):"), status = read_part(c, requests(request.mutable_success()));
-    if (status.is_ok()) ask("failure requests (get, put, del):"), status = read_part(c, requests(request.mutable_failure()));
+    if (status.is_ok()) ask("success requests (get, put, del):"), status = read_part(c, bytes_left, requests(request.mutable_success()));
+    if (status.is_ok()) ask("failure requests (get, put, del):"), status = read_part(c, bytes_left, requests(request.mutable_failure()));
     if (status.code() == Code::kOutOfRange)
       return {kExitInvalidInput, "EOF", "Each of the three parts (compares, requests if they hold, requests if not) ends with an empty line, the last one too."};
     if (!status.is_ok()) return {kExitInvalidInput, status.message(), {}};

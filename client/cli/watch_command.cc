@@ -10,6 +10,7 @@
 #include "client/cli/kv_requests.h"
 #include "client/cli/options.h"
 #include "client/cli/request_line.h"
+#include "client/cli/terminal.h"
 #include "client/cli/text.h"
 #include "client/cli/watching.h"
 
@@ -100,6 +101,7 @@ class Watch {
     boost::asio::async_read_until(*input_, buffer_, '\n', [this](boost::system::error_code error, size_t) {
       std::istream lines(&buffer_);
       std::string line;
+      if (error == boost::asio::error::not_found) outcome_ = {kExitInvalidInput, "a line of the standard input is longer than 32MiB", {}};
       if (error || !std::getline(lines, line)) return void(input_ended_ = true);
       take_line(line);
       read_line();
@@ -127,7 +129,7 @@ class Watch {
   Outcome outcome_;
   bool input_ended_ = false;
   std::unique_ptr<boost::asio::posix::stream_descriptor> input_;
-  boost::asio::streambuf buffer_;
+  boost::asio::streambuf buffer_{kRequestInputBytesMax};
 };
 
 Run declare_watch(CLI::App& app) {

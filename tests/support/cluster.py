@@ -214,6 +214,8 @@ class Node:
         environment = dict(os.environ, **self.cluster.environment)
         if not is_etcd(self.cluster.binary):
             environment.setdefault("RALLYPOINT_EXIT_WITH_PARENT", "1")
+        if any(str(word).startswith("--threads") for word in arguments or self.arguments()):
+            environment.pop("RALLYPOINT_THREADS", None)  # The runner sets it, and a member refuses two values.
         with open(self.log_path, "ab") as log:
             self.process = Process(arguments or self.arguments(), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment,
                                    is_member=True, **popen)

@@ -16,7 +16,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from typing import Any, Dict, Optional
+from typing import Any, Dict, Iterable, Optional
 
 from . import _native
 from ._job_follower import JobFollower
@@ -32,9 +32,11 @@ def find_free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-def _environment() -> Dict[str, str]:
+def _environment(flags: Iterable[str]) -> Dict[str, str]:
     of_clients = {"RALLYPOINT_BINARY", "RALLYPOINT_C_LIBRARY", *map(variable_of, TLS_SETTINGS + LOGIN_SETTINGS)}
-    ours = {name: value for name, value in os.environ.items() if name not in of_clients}
+    # The server refuses a variable that contradicts one of its flags.
+    replaced = {prefix + flag[2:].upper().replace("-", "_") for flag in flags for prefix in ("RALLYPOINT_", "ETCD_")}
+    ours = {name: value for name, value in os.environ.items() if name not in of_clients | replaced}
     # The kernel ends the node with the thread that started it, so only the main one may ask for that.
     if threading.current_thread() is threading.main_thread():
         ours["RALLYPOINT_EXIT_WITH_PARENT"] = "1"
@@ -136,7 +138,7 @@ class Server:
         log = open(self._log_file or os.path.join(folder, "log"), "ab")
         try:
             self._process = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=log, stderr=stderr or log,
-                                             env=_environment(), start_new_session=True)
+                                             env=_environment(arguments[1::2]), start_new_session=True)
         finally:
             log.close()
         self._client = Client(host="127.0.0.1", port=port, timeout=min(timeout, 10.0), use_environment=False)

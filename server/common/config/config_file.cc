@@ -24,8 +24,15 @@ namespace {
 constexpr size_t kConfigBytesMax = 1 << 20;
 /// A file with more keys is refused. This also ends aliases that contain themselves.
 constexpr size_t kConfigKeysMax = 1000;
-/// Deeper levels below an unknown key are not searched for misplaced options.
-constexpr size_t kUnknownDepthMax = 16;
+/// libyaml's time grows with the square of the depth, and of the number of anchors. Each key, value, alias
+/// and punctuation mark is about one token.
+constexpr size_t kConfigDepthMax = 16;
+constexpr size_t kConfigTokensMax = 10'000;
+/// Aliases can repeat a text very often. Each use counts its bytes, and kScalarOverheadBytes more.
+constexpr size_t kExpandedBytesMax = 4 * kConfigBytesMax;
+constexpr size_t kScalarOverheadBytes = 64;
+/// No option has a longer name.
+constexpr size_t kConfigKeyBytesMax = 128;
 /// How a flag writes a list without items. An empty text would ask for the default.
 constexpr const char* kEmptyList = ",";
 
@@ -102,11 +109,12 @@ bool has_typographic_syntax(std::string_view text) {
 }
 
 /// Returns what the flags of a section's keys begin with, or nothing if `key` is not a section.
-std::optional<std::string> section_prefix(std::string_view key) {
+std::optional<std::string> section_prefix(std::string_view outer, std::string_view key) {
   if (key == "client-transport-security") return "";
   if (key == "peer-transport-security") return "peer-";
   if (key == "socket-options") return "socket-";
   if (key == "discovery-config") return "discovery-";
+  if (outer == "discovery-" && (key == "client" || key == "secure" || key == "auth")) return "discovery-";
   return std::nullopt;
 }
 
@@ -132,10 +140,7 @@ class ConfigDocument {
   Status read(const yaml_node_t& root) {
     RALLY_RETURN_IF_ERROR(read_mapping(root, "", /*is_merged=*/false));
     // Only now is it known which unknown keys merely hold an anchor.
-    for (const auto& [index, value] : unknown_) {
-      const ConfigSetting setting = settings_[index];
-      if (!used_.contains(value)) settings_[index].value = read_unknown(setting, *value, 0);
-    }
+    for (const auto& [index, value] : unknown_) settings_[index].is_anchor = used_.contains(value);
     return Status::ok();
   }
 
@@ -153,10 +158,12 @@ class ConfigDocument {
         const yaml_node_t& key = node(pair.key);
         const Result<std::string> name = read_scalar(key, "a key");
         if (!name.is_ok()) return name.status();
+        if (name->size() > kConfigKeyBytesMax)
+          return config_error(key.start_mark, "a key has more than 128 bytes");
         if ((*name == "<<") != merges) continue;
-        if (++keys_ > kConfigKeysMax) return config_error(key.start_mark, "the file has too many keys");
+        if (++keys_ > kConfigKeysMax) return config_error(key.start_mark, "the file has more than 1000 keys");
         const std::string lower = option_text::to_lower(*name);
-        const std::optional<std::string> section = merges ? prefix : section_prefix(lower);
+        const std::optional<std::string> section = merges ? prefix : section_prefix(prefix, lower);
         const yaml_node_t& value = node(pair.value);
         RALLY_RETURN_IF_ERROR(section ? read_mapping(value, *section, is_merged || merges)
                                       : read_setting(flag_of_key(prefix + lower), key, value, is_merged));
@@ -165,32 +172,16 @@ class ConfigDocument {
     return Status::ok();
   }
 
-  /// Returns the text of an unknown key's value, and adds the keys below it.
-  std::string read_unknown(const ConfigSetting& parent, const yaml_node_t& value, size_t depth) {
-    if (value.type == YAML_SCALAR_NODE) return scalar_text(value);
-    if (depth == kUnknownDepthMax || !used_.insert(&value).second) return "";
-    if (value.type == YAML_SEQUENCE_NODE) {
-      for (const int index : std::span(value.data.sequence.items.start, value.data.sequence.items.top))
-        read_unknown(parent, node(index), depth + 1);
-      return kEmptyList;
-    }
-    for (const yaml_node_pair_t& pair :
-         std::span(value.data.mapping.pairs.start, value.data.mapping.pairs.top)) {
-      const yaml_node_t& key = node(pair.key);
-      if (key.type != YAML_SCALAR_NODE || ++keys_ > kConfigKeysMax) continue;
-      ConfigSetting setting{parent.option + "." + scalar_text(key), "", key.start_mark.line + 1};
-      setting.value = read_unknown(setting, node(pair.value), depth + 1);
-      settings_.push_back(std::move(setting));
-    }
-    return "";
-  }
-
   const yaml_node_t& node(int index) { return *yaml_document_get_node(&document_, index); }
 
-  static Result<std::string> read_scalar(const yaml_node_t& scalar, const std::string& what) {
+  Result<std::string> read_scalar(const yaml_node_t& scalar, const std::string& what) {
     if (scalar.type != YAML_SCALAR_NODE)
       return config_error(scalar.start_mark,
                           what + " must not have nested keys or lists; check the indentation");
+    used_.insert(&scalar);
+    expanded_bytes_ += scalar.data.scalar.length + kScalarOverheadBytes;
+    if (expanded_bytes_ > kExpandedBytesMax)
+      return config_error(scalar.start_mark, "aliases expand the file to more than 4 MiB");
     std::string text = scalar_text(scalar);
     if (scalar.data.scalar.style == YAML_PLAIN_SCALAR_STYLE && has_typographic_syntax(text))
       return config_error(scalar.start_mark,
@@ -205,7 +196,6 @@ class ConfigDocument {
       const Result<std::string> item = read_scalar(node(index), option);
       if (!item.is_ok()) return item.status();
       list += (list.empty() ? "" : ",") + *item;
-      if (list.size() > kConfigBytesMax) return config_error(value.start_mark, option + " is too long");
     }
     return list;
   }
@@ -231,6 +221,7 @@ class ConfigDocument {
   std::vector<std::pair<size_t, const yaml_node_t*>> unknown_;  ///< positions in settings_, and their values
   std::set<const yaml_node_t*> used_;
   size_t keys_ = 0;
+  size_t expanded_bytes_ = 0;
 };
 
 Result<std::vector<ConfigSetting>> read_yaml_documents(yaml_parser_t& parser) {
@@ -251,14 +242,44 @@ Result<std::vector<ConfigSetting>> read_yaml_documents(yaml_parser_t& parser) {
   return settings;
 }
 
-Result<std::vector<ConfigSetting>> parse_yaml(const std::string& normalized) {
+/// Stops at the first token beyond a limit. It leaves errors of syntax to the reader of the documents.
+Status check_yaml_limits(yaml_parser_t& parser) {
+  size_t depth = 0;
+  yaml_token_t token;
+  for (size_t count = 1; yaml_parser_scan(&parser, &token) != 0; ++count) {
+    const yaml_token_type_t type = token.type;
+    const yaml_mark_t place = token.start_mark;
+    yaml_token_delete(&token);
+    const auto is_any = [&](auto... types) { return ((type == types) || ...); };
+    if (type == YAML_STREAM_END_TOKEN) break;
+    // Each use of such a directive would copy its text.
+    if (type == YAML_TAG_DIRECTIVE_TOKEN) return config_error(place, "%TAG has no meaning here; remove it");
+    if (is_any(YAML_BLOCK_SEQUENCE_START_TOKEN, YAML_BLOCK_MAPPING_START_TOKEN,
+               YAML_FLOW_SEQUENCE_START_TOKEN, YAML_FLOW_MAPPING_START_TOKEN))
+      ++depth;
+    if (depth > 0 && is_any(YAML_BLOCK_END_TOKEN, YAML_FLOW_SEQUENCE_END_TOKEN, YAML_FLOW_MAPPING_END_TOKEN))
+      --depth;
+    if (depth > kConfigDepthMax)
+      return config_error(place, "keys or lists are nested more than 16 levels deep");
+    if (count > kConfigTokensMax)
+      return config_error(place, "the file has more than 10000 keys, values and punctuation marks");
+  }
+  return Status::ok();
+}
+
+template <typename Read>
+std::invoke_result_t<Read, yaml_parser_t&> with_yaml_parser(const std::string& text, Read read) {
   yaml_parser_t parser;
   if (yaml_parser_initialize(&parser) == 0) return Status::internal("out of memory");
-  yaml_parser_set_input_string(&parser, reinterpret_cast<const unsigned char*>(normalized.data()),
-                               normalized.size());
-  auto settings = read_yaml_documents(parser);
+  yaml_parser_set_input_string(&parser, reinterpret_cast<const unsigned char*>(text.data()), text.size());
+  auto result = read(parser);
   yaml_parser_delete(&parser);
-  return settings;
+  return result;
+}
+
+Result<std::vector<ConfigSetting>> parse_yaml(const std::string& normalized) {
+  RALLY_RETURN_IF_ERROR(with_yaml_parser(normalized, check_yaml_limits));
+  return with_yaml_parser(normalized, read_yaml_documents);
 }
 
 std::optional<boost::json::value> read_config_json(const std::string& text, bool allow_comments) {
@@ -297,7 +318,7 @@ Result<std::vector<ConfigSetting>> read_config_file(const std::string& path) {
   const int error = std::ferror(file) != 0 ? errno : 0;
   std::fclose(file);
   if (error != 0) return unreadable(std::strerror(error));
-  if (text.size() > kConfigBytesMax) return unreadable("the file is larger than 1 MB");
+  if (text.size() > kConfigBytesMax) return unreadable("the file is larger than 1 MiB");
   return parse_config(text);
 }
 

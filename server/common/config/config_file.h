@@ -3,7 +3,7 @@
 //
 // The rules are etcd's: keys are the names of flags in any case, TLS settings are in sections, an empty value
 // means the default, and a duration without a unit counts nanoseconds. In addition, lines may be indented
-// with tabs, and any comma-separated value may be a list.
+// with tabs, and any comma-separated value may be a list. The limits of size and depth are checked first.
 #pragma once
 
 #include <string>
@@ -15,10 +15,11 @@
 namespace rallypoint::server {
 
 struct ConfigSetting {
-  std::string option;      ///< The name of the flag, which may be unknown. Below an unknown key it is a.b.c.
-  std::string value;       ///< It is empty if the file asks for the default.
+  std::string option;      ///< The name of the flag, which may be unknown.
+  std::string value;       ///< It is empty if the file asks for the default, or the key is unknown.
   size_t line = 0;         ///< It is 0 if the line is not known.
   bool is_merged = false;  ///< It comes from <<.
+  bool is_anchor = false;  ///< The key is unknown, but an alias uses its value elsewhere.
 };
 
 /// Returns the settings in the order of the text. InvalidArgument names the line and the cause.

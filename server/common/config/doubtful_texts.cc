@@ -7,17 +7,6 @@
 
 namespace rallypoint::server {
 
-void remove_empty_flags(OptionValues& values, std::vector<std::string>& warnings) {
-  for (const OptionRow& row : option_table()) {
-    const std::string name(row.name);
-    const auto found = values.find(name);
-    if (!row.has(OptionRow::kDropsEmptyFlag) || found == values.end() || !found->second.empty()) continue;
-    values.erase(found);
-    warnings.push_back("--" + name +
-                       " is empty and is ignored; a variable in the command is probably not set");
-  }
-}
-
 std::string doubt_about_option(const std::string& name, std::string_view value) {
   const OptionRow* row = find_option(name);
   if (row == nullptr || row->kind != OptionRow::Kind::kTaken) return "";

@@ -1,4 +1,4 @@
-// Handles the texts of options that a script or a template has left empty or unfinished.
+// Handles the texts of options that a script or a template has left unfinished.
 #pragma once
 
 #include <string>
@@ -9,9 +9,6 @@
 #include "server/common/config/variables.h"
 
 namespace rallypoint::server {
-
-/// Removes the empty flags that etcd takes as a request for the default.
-void remove_empty_flags(OptionValues& values, std::vector<std::string>& warnings);
 
 /// Returns a sentence on what is probably wrong with the value (raft/base/typed_text.h), or an empty text.
 std::string doubt_about_option(const std::string& name, std::string_view value);

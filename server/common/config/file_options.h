@@ -1,5 +1,8 @@
-// Applies --config-file. As in etcd, the file replaces all flags and variables, and unknown keys are ignored.
-// Security options are the exception to both rules: one that would be lost stops the start.
+// Applies --config-file. Flags and variables add to the file, and a setting that would not be obeyed stops
+// the start: an unknown key, or two values for one option.
+//
+// etcd ignores all flags and variables beside a file, so deployments have stale ones. Those of the rows with
+// kNotBesideFile would move a member, open it or delete its history, so they must agree with the file.
 #pragma once
 
 #include <string>
@@ -12,12 +15,9 @@
 
 namespace rallypoint::server {
 
-/// Replaces `values` with the settings of the file. An error means that the file is unusable.
+/// Adds the settings of the file to `values`. An error means that the file is unusable.
 Status apply_config_file(const std::string& path, const OptionVariables& variables, OptionValues& values,
                          OptionFindings& findings);
-
-/// Returns "; did you mean --data-dir?" or an empty text.
-std::string suggest_options(std::string_view unknown);
 
 bool has_member_data(const std::string& directory);
 

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "raft/base/option_text.h"
+#include "raft/base/spelling.h"
 #include "server/common/config/options_table.h"
 
 namespace rallypoint::server {
@@ -20,7 +21,6 @@ constexpr size_t kComparedNameBytesMax = 128;
 constexpr std::pair<std::string_view, std::string_view> kOtherSpellings[] = {
     {"trustedca", "trusted-ca-file"},
     {"trustca", "trusted-ca-file"},
-    {"cafile", "trusted-ca-file"},
     {"cacert", "trusted-ca-file"},
     {"clientca", "trusted-ca-file"},
     {"certauth", "client-cert-auth"},
@@ -39,11 +39,10 @@ constexpr std::pair<std::string_view, std::string_view> kOtherSpellings[] = {
     {"psk", "tcpstore-psk-file"},
     {"whitelist", "host-whitelist"},
     {"allowlist", "host-whitelist"},
-    {"cros", "cors"}};
-
-/// A part of an option's name counts as that option if it has one of these words.
-constexpr std::string_view kSecurityWords[] = {"audit", "auth", "ca",       "cert",   "cipher",
-                                               "cn",    "key",  "password", "secret", "tls"};
+    {"datapath", "data-dir"},
+    {"datafolder", "data-dir"},
+    {"backuppath", "backup-dir"},
+    {"backupfolder", "backup-dir"}};
 
 NameWords words_of_name(std::string_view name) {
   NameWords words(1);
@@ -59,98 +58,83 @@ NameWords words_of_name(std::string_view name) {
   return words;
 }
 
-bool is_part_of_option(const NameWords& words, std::string_view option) {
-  const NameWords all = words_of_name(option);
-  return std::ranges::all_of(words,
-                             [&](const std::string& word) { return std::ranges::count(all, word) != 0; });
-}
-
-/// True for guesses such as `auth.enabled` and `require-authentication`.
-bool switches_on_authentication(NameWords words) {
-  for (const char* filler : {"enable", "enabled", "require", "required", "use"}) std::erase(words, filler);
-  return words == NameWords{"auth"} || words == NameWords{"authentication"};
-}
-
-/// Compares `spelling` with all runs of adjacent words. Returns 0 if none is near, and more for a better
-/// match.
-size_t spelling_score(const NameWords& words, std::string_view spelling) {
-  const size_t typos_max = spelling.size() >= 11 ? 2 : spelling.size() >= 7 ? 1 : 0;
-  size_t score = 0;
-  for (size_t first = 0; first < words.size(); ++first) {
+/// True if adjacent words spell `letters`, as in ETCD_DATA_DIR_PATH.
+bool has_spelling(const NameWords& words, std::string_view letters) {
+  for (auto first = words.begin(); first != words.end(); ++first) {
     std::string run;
-    for (size_t last = first; last < words.size() && run.size() < spelling.size() + typos_max; ++last) {
-      run += words[last];
-      if (const size_t typos = edit_distance(run, spelling); typos <= typos_max)
-        score = std::max(score, spelling.size() - 3 * typos);
-    }
+    for (auto last = first; last != words.end(); ++last)
+      if (run += * last; letters.size() < 7 ? run == letters : spelling::is_slip_for(run, letters))
+        return true;
   }
-  return score;
+  return false;
 }
 
-/// Returns the option for peers that corresponds to one for clients, or null.
-const OptionRow* peer_option_of(const std::string& option) {
-  const OptionRow* row = find_option("peer-" + option);
-  if (row != nullptr || !option.starts_with("client-")) return row;
-  return find_option("peer-" + option.substr(std::string_view("client-").size()));
+/// True if the option has each of the words, in any order. A word may be cut short or written out, as in
+/// ETCD_DATA_DIRECTORY.
+bool is_part_of_option(const NameWords& words, const NameWords& option) {
+  return std::ranges::all_of(words, [&](const std::string& word) {
+    return std::ranges::any_of(option, [&](const std::string& known) {
+      return word == known || (std::min(word.size(), known.size()) >= 3 &&
+                               (word.starts_with(known) || known.starts_with(word)));
+    });
+  });
 }
 
-std::string best_spelled_option(const NameWords& words) {
-  std::pair<size_t, std::string_view> best;
-  const auto compare = [&](std::string_view spelling, std::string_view option) {
-    if (const size_t score = spelling_score(words, spelling); score > best.first) best = {score, option};
-  };
-  for (const auto& [spelling, option] : kOtherSpellings) compare(spelling, option);
-  for (const OptionRow& row : option_table()) {
-    std::string spelling(row.name);
-    std::erase(spelling, '-');
-    if (row.is_security) compare(spelling, row.name);
-  }
-  return std::string(best.second);
+/// One word, such as "name" or "metrics", occurs in too many names of other programs to be evidence.
+bool resembles_row(const NameWords& words, const std::string& letters, const OptionRow& row) {
+  const NameWords known = words_of_name(row.name);
+  const std::string known_letters = spelling::letters_of(row.name);
+  return spelling::is_slip_for(letters, known_letters) ||
+         ((known.size() > 1 || row.is_security) && has_spelling(words, known_letters)) ||
+         (known.size() > 1 && words.size() > 1 && is_part_of_option(words, known));
 }
 
 }  // namespace
 
-/// Two swapped neighbours count as one change.
-size_t edit_distance(std::string_view a, std::string_view b) {
-  std::vector<size_t> row(b.size() + 1), above = row, second_above = row;
-  for (size_t j = 0; j <= b.size(); ++j) row[j] = j;
-  for (size_t i = 1; i <= a.size(); ++i) {
-    second_above.swap(above);
-    above.swap(row);
-    row[0] = i;
-    for (size_t j = 1; j <= b.size(); ++j) {
-      row[j] = std::min({above[j - 1] + (a[i - 1] != b[j - 1]), above[j] + 1, row[j - 1] + 1});
-      if (i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1])
-        row[j] = std::min(row[j], second_above[j - 2] + 1);
-    }
-  }
-  return row[b.size()];
-}
-
-bool NearMiss::is_covered_by(const OptionValues& values) const {
-  const auto is_set = [&](std::string_view any) {
-    return asks_for_security(any, text_value(values, std::string(any)));
-  };
-  // Any other word could be a misspelled "peer".
-  const OptionRow* for_peers = peer_option_of(option);
-  return is_set(option) &&
-         (for_peers == nullptr || is_set(for_peers->name) || is_part_of_option(words_of_name(name), option));
-}
-
-std::optional<std::string> resembled_security_option(std::string_view name, NameSource source) {
+std::string resembled_option(std::string_view name) {
   const NameWords words = words_of_name(name);
-  if (source == NameSource::kOnlyOurs && switches_on_authentication(words)) return "root-password-file";
-  std::string option = best_spelled_option(words);
-  if (option.empty() && source == NameSource::kOnlyOurs &&
-      std::ranges::find_first_of(words, kSecurityWords) != words.end()) {
-    const auto row = std::ranges::find_if(option_table(), [&](const OptionRow& any) {
-      return any.is_security && is_part_of_option(words, any.name);
-    });
+  const std::string letters = spelling::letters_of(name.substr(0, kComparedNameBytesMax));
+  std::pair<size_t, std::string_view> best = {SIZE_MAX, ""};
+  const auto compare = [&](std::string_view known, std::string_view option) {
+    best = std::min(best, {spelling::edit_distance(letters, spelling::letters_of(known)), option});
+  };
+  for (const OptionRow& row : option_table())
+    if (row.kind != OptionRow::Kind::kIgnored && resembles_row(words, letters, row))
+      compare(row.name, row.name);
+  for (const auto& [other, option] : kOtherSpellings) {
+    const OptionRow* for_peers = find_option("peer-" + std::string(option));
+    if (has_spelling(words, other))
+      compare(other, for_peers != nullptr && std::ranges::contains(words, "peer") ? for_peers->name : option);
+  }
+  return std::string(best.second);
+}
+
+std::string suggest_options(std::string_view unknown, std::string_view dashes) {
+  std::string option = resembled_option(unknown);
+  if (option.empty() && unknown.size() >= 4) {
+    const auto row = std::ranges::find_if(option_table(),
+                                          [&](const OptionRow& any) { return any.name.contains(unknown); });
     if (row != option_table().end()) option = row->name;
   }
-  if (option.empty()) return std::nullopt;
-  const OptionRow* for_peers = std::ranges::count(words, "peer") != 0 ? peer_option_of(option) : nullptr;
-  return for_peers != nullptr ? std::string(for_peers->name) : option;
+  return option.empty() ? "" : "; did you mean " + std::string(dashes) + option + "?";
+}
+
+bool is_experiment_of_etcd(std::string_view name) {
+  constexpr std::string_view kPrefix = "experimental-";
+  // The resemblance of this one to enable-v2 is no mistake.
+  if (name == "experimental-enable-v2v3") return true;
+  return name.starts_with(kPrefix) && resembled_option(name.substr(kPrefix.size())).empty();
+}
+
+bool is_same_value(std::string_view option, std::string_view one, std::string_view other) {
+  const OptionRow& row = *find_option(option);
+  const auto meaning = [&](std::string_view value) {
+    value = option_text::trim(value);
+    if (value.empty() && !row.preset.is_description) value = row.preset.text;
+    const std::optional<bool> flag = value.empty() ? false : option_text::parse_bool(value);
+    return row.is_flag && flag ? std::string_view(*flag ? "true" : "false") : value;
+  };
+  return meaning(one) == meaning(other);
 }
 
 bool asks_for_security(std::string_view option, std::string_view value) {

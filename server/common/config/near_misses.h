@@ -1,9 +1,7 @@
-// Finds the option that an unknown name was meant to be. A member ignores most unknown keys and variables, as
-// etcd does. But it must not start without a security option whose name is only a little wrong.
+// Finds the option that an unknown name was meant to be. Other programs set variables too, so an unknown
+// variable stops the start only if it resembles an option. For flags and keys, the result is only advice.
 #pragma once
 
-#include <cstdint>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -12,30 +10,25 @@
 
 namespace rallypoint::server {
 
-size_t edit_distance(std::string_view a, std::string_view b);
-
-/// A name that is no option, but resembles a security option, with a value that asks for something.
-struct NearMiss {
-  std::string name;    ///< as it was written, without the prefix of a variable
-  std::string option;  ///< what was probably meant
-  std::string error;
-
-  /// True if that option is set too, as with etcd's former ETCD_CA_FILE beside ETCD_TRUSTED_CA_FILE.
-  [[nodiscard]] bool is_covered_by(const OptionValues& values) const;
-};
-
 /// What reading the options has found, apart from their values.
 struct OptionFindings {
   std::vector<std::string> warnings;
-  std::vector<NearMiss> near_misses;
-  OptionError dropped;  ///< a security option that would have no effect
+  OptionError refused;  ///< A setting would not be obeyed. That also stops a command such as `recover`.
+  OptionError dropped;  ///< A member must not serve with these options, but a command may use them.
 };
 
-/// Other programs set variables too, so these must resemble an option more closely than keys and flags.
-enum class NameSource : uint8_t { kOnlyOurs, kShared };
+/// Returns the option that `name` resembles, or an empty text. Case and separators do not count, and neither
+/// do the options of etcd that have no effect here.
+std::string resembled_option(std::string_view name);
 
-/// Returns the security option that `name` resembles. Case and separators do not count.
-std::optional<std::string> resembled_security_option(std::string_view name, NameSource source);
+/// Returns "; did you mean --data-dir?" or an empty text.
+std::string suggest_options(std::string_view unknown, std::string_view dashes = "--");
+
+/// etcd's experiments come and go with its versions, and clients see nothing of them.
+bool is_experiment_of_etcd(std::string_view name);
+
+/// True if both texts mean the same for this option. An empty text stands for the default.
+bool is_same_value(std::string_view option, std::string_view one, std::string_view other);
 
 /// False for the values that switch a security option off, such as an empty one, false, or * for cors.
 bool asks_for_security(std::string_view option, std::string_view value);

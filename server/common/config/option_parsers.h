@@ -1,9 +1,9 @@
 // The parsers that the rows of options_table.cc name. Each reads one text into one field. A parser with
 // bounds is a struct, so that the bounds stand in the row.
 //
-// A value that etcd accepts never stops the start: one beyond our limits is replaced by the limit, with a
-// warning. An error names the option, its value and what is allowed. After an error, the field may have any
-// value.
+// A value that cannot be obeyed stops the start. Only a size, count or time beyond our limits is replaced by
+// the limit, with a warning, because etcd's deployments ask for such. An error names the option, its value
+// and what is allowed. After an error, the field may have any value.
 #pragma once
 
 #include <cstdint>
@@ -65,7 +65,6 @@ void log_format(const GivenOption& given, bool& is_json);
 /// Refuses a number out of range.
 struct Number {
   uint64_t low = 0, high = UINT64_MAX;
-  bool only_warns = false;
   void operator()(const GivenOption& given, uint64_t& out) const;
 };
 

@@ -132,26 +132,21 @@ void check_backup_options(const OptionReading& reading) {
         "give a directory on another disk");
   for (const std::string name : {"backup-interval", "backup-keep"})
     if (options.backup_dir.empty() && reading.is_set(name))
-      reading.warnings.push_back("no backups are saved, although --" + name +
-                                 " is set; set --backup-dir too");
+      reading.mistake.set("--" + name + ": no backups would be saved; set --backup-dir too, or remove it");
 }
 
 void check_service_options(const OptionReading& reading) {
   const Options& options = reading.options;
-  const auto closes = [&](const std::string& option) {
-    return closes_service(option, text_value(reading.values, option));
-  };
-  if (options.serves_v2 && closes("v2-deprecation"))
-    reading.warnings.emplace_back(
-        "--v2-deprecation is ignored, because --enable-v2 asks for the v2 API; remove one of them");
   if (!options.serves_v2)
-    reading.warnings.push_back(std::string(closes("enable-v2") ? "--enable-v2=false" : "--v2-deprecation") +
-                               " closes the v2 API, which torchrun's backends etcd and etcd-v2 need");
+    reading.warnings.push_back(
+        std::string(reading.is_set("enable-v2") ? "--enable-v2=false" : "--v2-deprecation") +
+        " closes the v2 API, which torchrun's backends etcd and etcd-v2 need");
   // etcd also ignores the option if the data directory is that of a member.
-  if (closes("proxy") && !has_member_data(options.data_dir))
+  const std::string proxy = text_value(reading.values, "proxy");
+  if (!proxy.empty() && option_text::parse_bool(proxy).value_or(true) && !has_member_data(options.data_dir))
     reading.mistake.set(
-        "--proxy: \"readonly\" asks for a proxy that refuses writes, but this process would be a member that "
-        "takes them; remove the option, and give the clients a role that can only read");
+        "--proxy: this process would be a member with a store of its own, and not a proxy; remove the "
+        "option, and give the clients the URLs of the members");
 }
 
 }  // namespace
@@ -162,17 +157,6 @@ void apply_option_rules(const OptionReading& reading) {
        {complete_client_urls, apply_tls_rules, check_backup_options, complete_initial_cluster,
         take_join_options, apply_timing_rules, check_service_options, apply_peer_port_rules})
     if (reading.mistake.text.empty()) rule(reading);
-}
-
-bool closes_service(std::string_view option, std::string_view value) {
-  value = option_text::trim(value);
-  if (option == "enable-grpc-gateway" || option == "enable-v2")
-    return !option_text::parse_bool(value).value_or(true);
-  // From the stage write-only on, etcd serves no v2 API.
-  if (option == "v2-deprecation") return value.starts_with("write-only") || value == "gone";
-  if (option == "max-learners" || option == "experimental-max-learners")
-    return option_text::parse_signed(value).value_or(1) <= 0;
-  return option == "proxy" && value == "readonly";
 }
 
 }  // namespace rallypoint::server

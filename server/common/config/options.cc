@@ -25,6 +25,9 @@
 namespace rallypoint::server {
 namespace {
 
+/// Items of a list are compared with each other, so a longer one is refused.
+constexpr ptrdiff_t kListItemsMax = 1000;
+
 /// Go accepts one dash or two; CLI11 takes one for short names.
 std::vector<std::string> double_dashes(const std::vector<std::string>& args) {
   std::vector<std::string> out;
@@ -42,6 +45,9 @@ void read_option_row(const OptionRow& row, std::string_view name, const OptionRe
   const auto found = reading.values.find(name);
   if (found == reading.values.end()) return;
   const GivenOption given{reading, row, found->first, found->second};
+  if (std::ranges::count(given.text, ',') >= kListItemsMax) return given.fail("the list has more than 1000 items");
+  if (name == row.alias && reading.values.contains(row.name) && !is_same_value(row.name, given.text, reading.values.find(row.name)->second))
+    given.fail("it is an older name of --" + std::string(row.name) + ", which has another value; remove one of them");
   if (row.kind == OptionRow::Kind::kIgnored)
     reading.warnings.push_back("--" + given.name + " is known from etcd but has no effect here" + (row.help.empty() ? "" : "; ") + row.help);
   // Such an option ends the start, unless it asks for nothing.
@@ -95,14 +101,6 @@ void add_table_options(CLI::App& app, OptionValues& values) {
   }
 }
 
-/// Returns why a member with these options would be more open than it was asked to be, or an empty text.
-std::string find_dropped_security(const Options& options, const OptionValues& values, OptionFindings& findings) {
-  for (const NearMiss& miss : findings.near_misses)
-    if (!miss.is_covered_by(values)) return miss.error;
-  check_security_has_effect(values, options, findings.dropped);
-  return findings.dropped.text;
-}
-
 ParsedOptions fail(std::string message) {
   ParsedOptions parsed;
   parsed.exit_code = 2;
@@ -118,7 +116,7 @@ Options::Options() {
 
 std::string reported_etcd_version(const std::vector<std::string>& environment, OptionValues values) {
   OptionFindings ignored;
-  read_variables(environment, values, ignored);
+  read_variables(environment, OptionUse::kCommand, values, ignored);
   const Result<Compat> compat = parse_compat(values["compat"]);
   const Result<std::string> version = parse_etcd_version(values["etcd-version"], compat.is_ok() ? *compat : Compat::kNone);
   return version.is_ok() ? *version : kEtcdVersion;
@@ -174,11 +172,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     if (!extra.starts_with('-') || extra.find_first_not_of('-') == std::string::npos)
       return fail("\"" + extra + "\" is not an option; values are given as --option=value");
     const std::string name = extra.substr(extra.find_first_not_of('-'), extra.find('=') - extra.find_first_not_of('-'));
-    if (!name.starts_with("experimental-")) return fail("unknown option --" + name + suggest_options(name));
-    // These come and go with etcd's versions, and clients see nothing of them.
+    if (!is_experiment_of_etcd(name)) return fail("unknown option --" + name + suggest_options(name));
     findings.warnings.push_back("--" + name + " has no effect here");
-    if (const auto option = resembled_security_option(name, NameSource::kShared))
-      findings.near_misses.push_back({name, *option, "unknown option --" + name + "; write --" + *option + ", or remove it"});
     const bool has_value = extra.find('=') == std::string::npos && i + 1 < extras.size() && !extras[i + 1].starts_with('-');
     if (has_value) ++i;
   }
@@ -186,11 +181,9 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   Options options;
   options.memory_bytes = usable_memory_bytes();
   OptionError mistake;
-  // A command such as `recover` must not change a directory that nobody has named.
-  if (use == OptionUse::kStart) remove_empty_flags(values, findings.warnings);
   const ImageOptions image(environment, values, has_image_defaults);
-  const OptionVariables variables = read_variables(image.environment(), values, findings);
-  options.exit_with_parent = read_exit_with_parent(environment, findings.warnings);
+  const OptionVariables variables = read_variables(image.environment(), use, values, findings);
+  options.exit_with_parent = read_exit_with_parent(environment, findings);
   std::string source;
   if (const std::string path = values["config-file"]; !path.empty() && path != "false") {
     source = "--config-file " + path + ": ";
@@ -202,6 +195,7 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     add_image_defaults(values, findings.dropped);
   }
   image.complete(values);
+  check_unknown_variables(image.environment(), values, findings);
   interpret({values, options, mistake, findings.warnings});
   read_root_password(environment, options, findings);
   if (embedded) options.initial_cluster_token = kEmbeddedToken;
@@ -209,17 +203,19 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
     return fail("--embedded removes its data at the end, so it takes only a temporary --data-dir; let torchrun start this member, with --rdzv_backend=rallypoint-embedded");
   options.given = values;
   image.check(options, findings);
-  const auto with_variables = [&](const std::string& error) { return error + (source.empty() ? name_variables_in(error, variables) : ""); };
+  const auto with_variables = [&](const std::string& error) { return error + name_variables_in(error, variables); };
   std::vector<std::string> doubts;
-  warn_of_doubtful_texts(values, source.empty() ? variables : OptionVariables(), doubts);
+  warn_of_doubtful_texts(values, variables, doubts);
   if (!mistake.text.empty()) {
     std::string error = source + with_variables(mistake.text);
+    if (!findings.refused.text.empty()) doubts.push_back(findings.refused.text);
     for (const std::string& doubt : doubts) error += "\n" + doubt;  // One of them is often the cause.
     return fail(error);
   }
+  if (!findings.refused.text.empty()) return fail(findings.refused.text);
   findings.warnings.insert(findings.warnings.end(), doubts.begin(), doubts.end());
-  if (use == OptionUse::kStart)
-    if (const std::string error = find_dropped_security(options, values, findings); !error.empty()) return fail(with_variables(error));
+  check_security_has_effect(values, options, findings.dropped);
+  if (use == OptionUse::kStart && !findings.dropped.text.empty()) return fail(with_variables(findings.dropped.text));
   parsed.warnings = std::move(findings.warnings);
   parsed.only_checks = only_checks;
   parsed.options = std::move(options);

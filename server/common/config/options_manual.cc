@@ -10,8 +10,8 @@ namespace {
 constexpr std::string_view kManualIntro = R"(# Server options
 
 The options have etcd's names. Write `--name value` or `--name=value`, and separate the items of a list with commas.
-Each option is also an environment variable: `--data-dir` is `RALLYPOINT_DATA_DIR` or `ETCD_DATA_DIR`. The command line
-takes precedence, then `RALLYPOINT_*`. With `RALLYPOINT_EXIT_WITH_PARENT=1`, the member ends when its parent process does.
+Each option is also an environment variable: `--data-dir` is `RALLYPOINT_DATA_DIR` or `ETCD_DATA_DIR`. A member does not
+start if two sources give an option different values. With `RALLYPOINT_EXIT_WITH_PARENT=1`, the member ends when its parent process does.
 `RALLYPOINT_ROOT_PASSWORD` or `ETCD_ROOT_PASSWORD` founds a cluster with authentication.
 A SIZE is written like `8GiB`, `512Mi`, `1.5GB` or `4096`, and a TIME like `100ms`, `10m` or `1d12h`.
 )";
@@ -57,7 +57,8 @@ std::string options_manual() {
          hidden_option_table(OptionRow::Kind::kTaken, "Older names") +
          hidden_option_table(OptionRow::Kind::kRefused, "Options of etcd that stop the start") +
          hidden_option_table(OptionRow::Kind::kIgnored, "Options of etcd that are ignored with a warning") +
-         "\nAll other `--experimental-*` options are ignored too.\n";
+         "\nAll other `--experimental-*` options are ignored too, unless they resemble one of the options "
+         "above.\n";
 }
 
 std::string help_intro() {

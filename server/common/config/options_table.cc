@@ -37,34 +37,35 @@ void add_supported_options(std::vector<OptionRow>& table) {
   add_group("Member", {
     // parse_options() reads it before all others.
     {"config-file", "FILE", nullptr, {},
-     "Reads the options from a YAML or JSON file. As in etcd, all other options and their environment "
-     "variables are then ignored. A security option among them stops the start."},
+     "Reads options from a YAML or JSON file. Flags and variables may add others, except those for the "
+     "member's name, data, addresses, peers and history."},
     {"name", "NAME", INTO(name, exact_text), {"default"},
-     "The name of this member. It must be unique in the cluster."},
+     "The name of this member. It must be unique in the cluster.", kNotBesideFile},
     {"data-dir", "PATH", INTO(data_dir, exact_text), described("./NAME.rallypoint"),
-     "The directory for this member's data. No other member may ever use it.", kDropsEmptyFlag},
+     "The directory for this member's data. No other member may ever use it.", kNotBesideFile},
     {"group-access", "", INTO(group_access, flag), {},
      "Lets the group of data-dir and backup-dir read them, as a backup program may need. They hold password "
      "hashes and the keys that sign tokens."},
     {"listen-client-urls", "URLS", INTO(listen_client_urls, urls), {"http://127.0.0.1:2379"},
      "The URLs on which clients are served: http, https, unix or unixs. localhost means both IPv4 and IPv6. "
-     "An address that is given with both http and https serves both."},
+     "An address that is given with both http and https serves both.", kNotBesideFile},
     {"advertise-client-urls", "URLS", INTO(advertise_client_urls, urls), described("listen-client-urls"),
-     "The URLs that clients are told to use."},
+     "The URLs that clients are told to use.", kNotBesideFile},
     {"listen-peer-urls", "URLS", INTO(listen_peer_urls, peer_urls),
      {std::string(option_defaults::kListenPeerUrl)},
-     "The URLs on which the other members are served."},
+     "The URLs on which the other members are served.", kNotBesideFile},
     {"listen-client-http-urls", "URLS", INTO(listen_client_http_urls, urls), {},
-     "Additional URLs for clients, which are not advertised. Every client URL serves both HTTP and gRPC."},
+     "Additional URLs for clients, which are not advertised. Every client URL serves both HTTP and gRPC.",
+     kNotBesideFile},
     {"listen-metrics-urls", "URLS", INTO(listen_metrics_urls, urls), {},
-     "Additional URLs that serve only /metrics, /health, /livez and /readyz."},
+     "Additional URLs that serve only /metrics, /health, /livez and /readyz.", kNotBesideFile},
     {"listen-tcpstore-urls", "RUN=URL,...", INTO(listen_tcpstore_urls, tcpstore_urls), {},
      "Ports for PyTorch's TCPStore protocol, each for the worker store of one run. A URL is tcp://HOST:PORT "
      "or tls://HOST:PORT. tcp+strict:// refuses PyTorch before 2.2. The protocol itself has no "
-     "authentication."},
+     "authentication.", kNotBesideFile},
     {"metrics", "basic|extensive", INTO(extensive_metrics, metrics_level), {"basic"},
      "With extensive, /metrics also reports the duration of calls (grpc_server_handling_seconds).",
-     kDropsEmptyFlag},
+     kMayBeEmpty},
     {"cors", "ORIGINS", INTO(cors, list), {"none"},
      "The origins whose web pages may call this member, such as https://ops.example.com, or * for all. The "
      "member's own console always may.", kSecurity},
@@ -85,7 +86,7 @@ void add_supported_options(std::vector<OptionRow>& table) {
     {"enable-v2", "", INTO(serves_v2, flag), {"true"},
      "With =false, this member does not serve the v2 API."},
     {"v2-deprecation", "STAGE", INTO(serves_v2, v2_stage), {"not-yet"},
-     "write-only and the later stages mean --enable-v2=false. No stage deletes the v2 keys."},
+     "write-only and the later stages mean --enable-v2=false. No stage deletes the v2 keys.", kMayBeEmpty},
     {"enable-grpc-gateway", "", INTO(serves_gateway, flag), {"true"},
      "With =false, this member serves neither the JSON gateway nor the web console."},
   });
@@ -93,13 +94,13 @@ void add_supported_options(std::vector<OptionRow>& table) {
   add_group("Cluster (read only when the data directory is empty)", {
     {"initial-advertise-peer-urls", "URLS", INTO(initial_advertise_peer_urls, urls),
      described("this member's URLs in initial-cluster, or listen-peer-urls"),
-     "The URLs that the other members are told to use."},
+     "The URLs that the other members are told to use.", kNotBesideFile},
     {"initial-cluster", "NAME=URL,...", INTO(initial_cluster, members), described("this member alone"),
-     "All members of the cluster. Give each member the same list."},
+     "All members of the cluster. Give each member the same list.", kNotBesideFile},
     {"initial-cluster-state", "new|existing", INTO(initial_cluster_is_new, cluster_state), {"new"},
-     "new creates a cluster. existing joins a cluster after 'member add'."},
+     "new creates a cluster. existing joins a cluster after 'member add'.", kNotBesideFile},
     {"initial-cluster-token", "TEXT", INTO(initial_cluster_token, cluster_token), {"etcd-cluster"},
-     "Distinguishes clusters whose members have the same URLs.", kSecret},
+     "Distinguishes clusters whose members have the same URLs.", kSecret | kNotBesideFile},
     {"import-etcd-data", "", INTO(import_etcd_data, flag), {},
      "Takes over the keys, leases and users that a stopped etcd has left in data-dir. The files of etcd are "
      "kept in etcd-member/. Give it to all members."},
@@ -109,14 +110,16 @@ void add_supported_options(std::vector<OptionRow>& table) {
     // take_join_options() reads it, because its scheme follows from this member's peer URLs.
     {"join", "HOST:PORT,...", nullptr, {},
      "The peer addresses of some members. If the data directory is empty, this member asks to be added. "
-     "With wanted-size-file and no running cluster, the first ones of this list found a cluster."},
+     "With wanted-size-file and no running cluster, the first ones of this list found a cluster.",
+     kNotBesideFile},
     {"allow-join", "", INTO(allow_join, flag), {},
-     "Lets this member, while it leads, add members that ask to join. Give it to all members."},
+     "Lets this member, while it leads, add members that ask to join. Give it to all members.",
+     kNotBesideFile},
     {"join-secret-file", "FILE", INTO(join_secret_file, text), {},
      "A member that asks to join must have the same text in this file as the leader.", kSecurity},
     {"wanted-size-file", "FILE", INTO(wanted_size_file, text), {},
      "A file with the wanted number of members, from 1 to 9. It may change at any time. The leader removes "
-     "surplus members, the last by name first, and they wait until they are wanted again."},
+     "surplus members, the last by name first, and they wait until they are wanted again.", kNotBesideFile},
     {"max-learners", "N", INTO(adds_learners, learner_count), {"1"},
      "With 0, this member refuses 'member add --learner'. A larger number than 1 counts as 1.", kMayBeEmpty,
      "experimental-max-learners"},
@@ -136,7 +139,7 @@ void add_supported_options(std::vector<OptionRow>& table) {
     {"restore-from", "FILE", INTO(restore_from, backup_path), {},
      "Restores this backup if an empty cluster would otherwise be founded: this member's directory is "
      "empty, and no other member has data. At all other starts it has no effect. Of directories of "
-     "scheduled backups, the members take the newest that any of them has."},
+     "scheduled backups, the members take the newest that any of them has.", kNotBesideFile},
     {"restore-bump-revision", "N", INTO(restore_bump_revision, Number{.high = kBumpedRevisionMax}), {"0"},
      "Makes restore-from raise the revision by N and compact the history, so that no revision is used "
      "twice.", kMayBeEmpty},
@@ -149,7 +152,7 @@ void add_supported_options(std::vector<OptionRow>& table) {
     {"key-file", "FILE", INTO(client_tls.settings.key_file, text), {},
      "The key of cert-file.", kSecurity},
     {"trusted-ca-file", "FILE", INTO(client_tls.settings.ca_file, text), {},
-     "Requires each client to have a certificate from one of these CAs.", kSecurity},
+     "Requires each client to have a certificate from one of these CAs.", kSecurity, "ca-file"},
     {"client-cert-auth", "", INTO(client_tls.client_cert_auth, flag), {},
      "Takes the common name of a client's certificate as its user name. It needs trusted-ca-file.",
      kSecurity},
@@ -173,7 +176,7 @@ void add_supported_options(std::vector<OptionRow>& table) {
      "The key of peer-cert-file.", kSecurity},
     {"peer-trusted-ca-file", "FILE", INTO(peer_tls.settings.ca_file, text), {},
      "Requires the other members to have a certificate from one of these CAs, in both directions.",
-     kSecurity},
+     kSecurity, "peer-ca-file"},
     {"peer-client-cert-auth", "", INTO(peer_tls.client_cert_auth, flag), {},
      "Refuses to start without peer-trusted-ca-file.", kSecurity},
     {"peer-client-cert-file", "FILE", INTO(peer_client_cert_file, text), described("peer-cert-file"),
@@ -216,8 +219,7 @@ void add_supported_options(std::vector<OptionRow>& table) {
      kSecurity | kSecret | kMayBeEmpty},
     {"auth-token-ttl", "SECONDS|TIME", INTO(auth_token_ttl, TokenSeconds{.high = UINT32_MAX}), {"5m"},
      "The time for which a simple token is valid.", kSecurity | kMayBeEmpty},
-    // etcd also starts with a cost that is out of range.
-    {"bcrypt-cost", "N", INTO(bcrypt_cost, Number{.low = 4, .high = 31, .only_warns = true}), {"10"},
+    {"bcrypt-cost", "N", INTO(bcrypt_cost, Number{.low = 4, .high = 31}), {"10"},
      "The cost of password hashes, from 4 to 31. Each step doubles the time of a login."},
     {"root-password-file", "FILE", INTO(root_password_file, text), {},
      "Gives the user root the password in this file, at each start and when the file changes, and enables "
@@ -285,20 +287,20 @@ void add_supported_options(std::vector<OptionRow>& table) {
      {quantity::format_time(option_defaults::kGrpcKeepaliveTimeout)},
      "The connection is closed if the client does not answer the ping within this time."},
     {"auto-compaction-mode", "periodic|revision", INTO(compacts_by_revision, compaction_mode), {"periodic"},
-     "Whether auto-compaction-retention is a time or a number of revisions.", kMayBeEmpty},
+     "Whether auto-compaction-retention is a time or a number of revisions.", kMayBeEmpty | kNotBesideFile},
     {"auto-compaction-retention", "VALUE", INTO(auto_compaction, retention), {"0"},
      "The history to keep: a time such as 10m or 7d, a number of hours, or a number of revisions. 0 keeps "
-     "all.", kMayBeEmpty},
+     "all.", kMayBeEmpty | kNotBesideFile},
   });
 
   add_group("Log", {
     {"log-level", "LEVEL", INTO(log_level, log_level), {"info"},
-     "One of debug, info, warn and error.", kDropsEmptyFlag},
+     "One of debug, info, warn and error.", kMayBeEmpty},
     {"log-outputs", "LIST", INTO(log_outputs, log_outputs), {"stderr"},
-     "Where the log goes: stderr, stdout or the paths of files.", kDropsEmptyFlag},
+     "Where the log goes: stderr, stdout or the paths of files.", kMayBeEmpty},
     {"log-format", "console|json", INTO(logs_json, log_format), {"console"},
      "With json, each line is an object with etcd's fields level, ts and msg.",
-     kMayBeEmpty | kDropsEmptyFlag},
+     kMayBeEmpty},
     {"warning-apply-duration", "TIME", INTO(warning_apply_us, warning_time),
      {quantity::format_time(option_defaults::kWarningApplyDuration)},
      "A request that takes longer to apply is logged with its key and its caller.", kMayBeEmpty,
@@ -334,7 +336,8 @@ void add_other_etcd_options(std::vector<OptionRow>& table) {
   add(kIgnored, "", "", {
     "pre-vote", "enable-pprof", "debug", "initial-election-tick-advance", "socket-reuse-port",
     "socket-reuse-address", "memory-mlock", "enable-log-rotation", "enable-distributed-tracing",
-    "discovery-insecure-transport", "discovery-insecure-skip-tls-verify"});
+    "discovery-insecure-transport", "discovery-insecure-skip-tls-verify",
+    "next-cluster-version-compatible", "skip-client-san-verification"});
   add(kIgnored, "VALUE", "", {
     "downgrade-check-time", "distributed-tracing-address", "distributed-tracing-instance-id",
     "distributed-tracing-sampling-rate", "distributed-tracing-service-name", "logger",
@@ -346,7 +349,7 @@ void add_other_etcd_options(std::vector<OptionRow>& table) {
     "proxy-dial-timeout", "proxy-write-timeout", "proxy-read-timeout", "discovery-fallback",
     "discovery-cacert", "discovery-cert", "discovery-key", "discovery-user", "discovery-password",
     "discovery-dial-timeout", "discovery-request-timeout", "discovery-keepalive-time",
-    "discovery-keepalive-timeout"});
+    "discovery-keepalive-timeout", "discovery-username", "discovery-server-name", "log-output"});
   // clang-format on
   add(kIgnored, "PATH", "only an import looks there, for the log of etcd", {"wal-dir"});
   table.back().read = INTO(etcd_wal_dir, text);
@@ -355,9 +358,9 @@ void add_other_etcd_options(std::vector<OptionRow>& table) {
   add(kRefused, "VALUE", "members can't be discovered, list them in --initial-cluster",
       {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy", "discovery-token",
        "discovery-endpoints"});
-  // Existing deployments set these, so they must not stop a member.
   add(kIgnored, "", "/metrics always serves the series that name no job, user or key", {"anonymous-metrics"});
-  add(kIgnored, "VALUE", "this process is always a member, never a proxy", {"proxy"});
+  add(kIgnored, "VALUE", "a member with data is never a proxy, and without data only off is accepted",
+      {"proxy"});
   add(kIgnored, "", "a change of the members that would lose the quorum is always refused",
       {"strict-reconfig-check"});
   add(kIgnored, "FILE", "a member never connects to its own client port",

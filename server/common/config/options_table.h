@@ -26,10 +26,10 @@ struct OptionRow {
     kRefused,  ///< etcd's; ignoring it would be dangerous, `help` says why
   };
   enum Property : uint8_t {
-    kSecurity = 1,    ///< A member is more open without it, so it never starts if the option would be lost.
-    kSecret = 2,      ///< Bug reports hide the value.
-    kMayBeEmpty = 4,  ///< An empty value leaves the default, and the parser does not see it.
-    kDropsEmptyFlag = 8,  ///< A start drops an empty flag with a warning, so a variable may still apply.
+    kSecurity = 1,       ///< A member is more open without it.
+    kSecret = 2,         ///< Bug reports hide the value.
+    kMayBeEmpty = 4,     ///< An empty value leaves the default, and the parser does not see it.
+    kNotBesideFile = 8,  ///< Beside --config-file, a flag or variable must agree with the file.
   };
 
   std::string_view name;
@@ -38,7 +38,7 @@ struct OptionRow {
   OptionDefault preset;
   std::string help;
   int properties = 0;
-  std::string_view alias;  ///< An older name. If both are given, it is read first.
+  std::string_view alias;  ///< An older name. If both are given, their values must agree.
   Kind kind = Kind::kTaken;
   std::string_view group;  ///< If it is empty, --help does not show the option.
   bool is_flag = value_name.empty();

@@ -66,8 +66,7 @@ std::optional<Duration> parse_backup_interval(std::string_view text) {
 void retention_in_revisions(const GivenOption& given, AutoCompaction& out) {
   const std::string remedy = "; for a time, set --auto-compaction-mode=periodic";
   if (const auto time = quantity::parse_time(given.text)) {
-    // etcd keeps one revision for each nanosecond, which no cluster reaches.
-    if (time->us != 0) given.warn("is not a number of revisions, so all history is kept" + remedy);
+    if (time->us != 0) given.refuse("is not a number of revisions" + remedy);
     return;
   }
   uint64_t revisions = 0;
@@ -82,14 +81,9 @@ void retention_in_revisions(const GivenOption& given, AutoCompaction& out) {
 
 void Number::operator()(const GivenOption& given, uint64_t& out) const {
   const std::optional<uint64_t> number = quantity::parse_count(given.text);
-  const std::string problem =
-      "is not a whole number from " + std::to_string(low) + " to " + std::to_string(high);
-  if (number && *number >= low && *number <= high)
-    out = *number;
-  else if (only_warns)
-    given.warn(problem + "; the default is used");
-  else
-    given.refuse(problem);
+  if (!number || *number < low || *number > high)
+    return given.refuse("is not a whole number from " + std::to_string(low) + " to " + std::to_string(high));
+  out = *number;
 }
 
 void Count::operator()(const GivenOption& given, uint64_t& out) const {
@@ -183,10 +177,9 @@ void keepalive_time(const GivenOption& given, uint64_t& out_ms) {
                std::to_string(out_ms) + "s");
 }
 
-/// No value stops the start, because earlier releases have ignored these options.
 void warning_time(const GivenOption& given, uint64_t& out_us) {
   const std::optional<Duration> time = quantity::parse_time(given.text);
-  if (!time) return given.warn("is not a time such as 100ms or 1s, and is ignored");
+  if (!time) return given.refuse("is not a time such as 100ms or 1s");
   const bool is_positive =
       !given.text.starts_with('-') && given.text.find_first_of("123456789") != std::string::npos;
   if (is_positive) out_us = std::max<int64_t>(time->us, 1);
@@ -198,7 +191,7 @@ void retention(const GivenOption& given, AutoCompaction& out) {
   if (time.us != 0)
     out = {AutoCompaction::Mode::kTime, 0, time};
   else if (given.text.starts_with('-'))
-    given.warn("is negative, so all history is kept");
+    given.refuse("is negative; write 0 to keep all history");
   if (quantity::parse_count(given.text) >= kDoubtfulRetentionHours)
     given.warn("counts hours, so " + quantity::format_time(time) +
                " of history are kept; add a unit, or set --auto-compaction-mode=revision");

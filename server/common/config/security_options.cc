@@ -24,11 +24,6 @@ void require_key_pair(const OptionReading& reading, const std::string& prefix) {
   require_tls_option(reading, prefix + "key-file", prefix + "cert-file");
 }
 
-void warn_of_unused_tls(const OptionReading& reading, const std::string& name) {
-  if (reading.is_set(name))
-    reading.warnings.push_back("--" + name + " has no effect here; connections are not encrypted");
-}
-
 /// `shared` has the settings that apply to all ports.
 void complete_port_tls(const OptionReading& reading, const TlsOptionNames& names,
                        const net::TlsSettings& shared, PortTls& tls) {
@@ -44,9 +39,7 @@ void complete_port_tls(const OptionReading& reading, const TlsOptionNames& names
   if (tls.client_cert_auth) require_tls_option(reading, prefix + "client-cert-auth", ca_option);
   require_tls_option(reading, side + "crl-file", ca_option);
   if (!settings.allowed_hosts.empty()) require_tls_option(reading, side + "cert-allowed-hostname", ca_option);
-  if (prefix.empty() && !tls.has_certificate())
-    warn_of_unused_tls(reading, "client-cert-allowed-cn");  // Existing plain deployments set it.
-  else if (!settings.allowed_common_names.empty())
+  if (!settings.allowed_common_names.empty())
     require_tls_option(reading, side + "cert-allowed-cn", ca_option);
 
   const net::TlsSettings versions = tls.is_configured() ? shared : net::TlsSettings();
@@ -125,21 +118,12 @@ void apply_tls_rules(const OptionReading& reading) {
   const net::TlsSettings shared = options.client_tls.settings;
   complete_port_tls(reading, client, shared, options.client_tls);
   complete_port_tls(reading, peer, shared, options.peer_tls);
-  if (options.peer_tls.is_configured()) {
-    require_key_pair(reading, "peer-client-");
-  } else {
-    warn_of_unused_tls(reading, "peer-client-cert-file");
-    warn_of_unused_tls(reading, "peer-client-key-file");
-    options.peer_client_cert_file = options.peer_client_key_file = "";
-  }
+  require_key_pair(reading, "peer-client-");
+  if (!options.peer_tls.is_configured())
+    require_tls_option(reading, "peer-client-cert-file", "peer-cert-file");
 
   check_url_schemes(reading, "listen-client-urls", options.listen_client_urls, options.client_tls, client);
   check_url_schemes(reading, "listen-peer-urls", options.listen_peer_urls, options.peer_tls, peer);
-  // Earlier releases ignored this option, so a member that they started must still start.
-  if (!options.client_tls.has_certificate() &&
-      std::erase_if(options.listen_client_http_urls, [](const Url& url) { return url.is_tls(); }) != 0)
-    reading.warnings.emplace_back(
-        "an https URL in --listen-client-http-urls has no effect here; it needs --cert-file");
   check_url_schemes(reading, "listen-client-http-urls", options.listen_client_http_urls, options.client_tls,
                     client);
   for (const Url& url : options.listen_metrics_urls)

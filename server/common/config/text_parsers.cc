@@ -1,11 +1,11 @@
 // The parsers of option_parsers.h for texts and addresses.
 #include <algorithm>
+#include <utility>
 
 #include "raft/base/quantity.h"
 #include "raft/base/url_text.h"
 #include "server/common/config/file_options.h"
 #include "server/common/config/option_parsers.h"
-#include "server/common/config/option_rules.h"
 
 namespace rallypoint::server::option_parsers {
 
@@ -21,7 +21,7 @@ void text(const GivenOption& given, std::string& out) {
 
 void exact_text(const GivenOption& given, std::string& out) {
   out = given.untrimmed;
-  if (out.empty()) given.fail("the value is empty");
+  if (out.empty()) given.fail("the value is empty; a variable in the command is probably not set");
 }
 
 void list(const GivenOption& given, std::vector<std::string>& out) {
@@ -128,10 +128,8 @@ void cluster_token(const GivenOption& given, std::string& out) {
 }
 
 void metrics_level(const GivenOption& given, bool& is_extensive) {
-  is_extensive = given.untrimmed == "extensive";
-  if (!is_extensive && given.untrimmed != "basic")
-    given.warnings.push_back("--metrics: \"" + given.untrimmed +
-                             "\" is not one of basic, extensive, so basic is used");
+  is_extensive = given.text == "extensive";
+  if (!is_extensive && given.text != "basic") given.refuse("is not one of basic, extensive");
 }
 
 void compat(const GivenOption& given, Compat& out) {
@@ -147,12 +145,20 @@ void etcd_version(const GivenOption& given, std::string& out) {
 }
 
 void v2_stage(const GivenOption& given, bool& serves_v2) {
-  if (closes_service(given.name, given.text) && !given.is_set("enable-v2")) serves_v2 = false;
+  // From the stage write-only on, etcd serves no v2 API.
+  if (!given.text.starts_with("write-only") && given.text != "gone") {
+    if (given.text != "not-yet")
+      given.refuse("is not one of not-yet, write-only, write-only-drop-data, gone");
+  } else if (std::exchange(serves_v2, false) && given.is_set("enable-v2")) {
+    given.refuse("closes the v2 API, but --enable-v2 asks for it; remove one of them");
+  }
 }
 
 void learner_count(const GivenOption& given, bool& adds_learners) {
-  adds_learners = !closes_service(given.name, given.text);
-  if (adds_learners && given.text != "1") given.warn("is not one of 0, 1; a cluster has at most 1 learner");
+  const std::optional<int64_t> count = option_text::parse_signed(given.text);
+  if (!count) return given.refuse("is not a whole number");
+  adds_learners = *count > 0;
+  if (*count > 1) given.warn("is not one of 0, 1; a cluster has at most 1 learner");
 }
 
 void backup_directory(const GivenOption& given, std::string& out) {
@@ -174,24 +180,18 @@ void tls_version(const GivenOption& given, net::TlsVersion& out) {
   out = version == "1.2" ? net::TlsVersion::k12 : net::TlsVersion::k13;
 }
 
-/// Leaves out the settings that etcd accepts, but with which no token would work or which it ignores.
+/// etcd accepts the settings that are refused here, but it ignores them, or no token works with them.
 void token_type(const GivenOption& given, std::string& out) {
   const auto ends_at_once = [](const std::string& item) {
     const auto time = item.starts_with("ttl=") ? quantity::parse_time(item.substr(4)) : std::nullopt;
     return time && time->us <= 0;
   };
   out = given.text;
-  std::vector<std::string> items = option_text::split_list(out);
-  if (items.size() < 2) return;
-  if (items[0] == "simple") {
-    given.warnings.emplace_back("--auth-token: the settings after simple are ignored; see --auth-token-ttl");
-    out = items[0];
-  } else if (items[0] == "jwt" && std::erase_if(items, ends_at_once) != 0) {
-    given.warnings.emplace_back(
-        "--auth-token: tokens would expire at once with this ttl, so the default 5m is used");
-    out.clear();
-    for (const std::string& item : items) out += (out.empty() ? "" : ",") + item;
-  }
+  const std::vector<std::string> items = option_text::split_list(out);
+  if (items.size() > 1 && items[0] == "simple")
+    given.fail("simple takes no settings; see --auth-token-ttl");
+  else if (std::ranges::any_of(items, ends_at_once))
+    given.fail("tokens would expire at once with this ttl; write e.g. ttl=5m");
 }
 
 void compaction_mode(const GivenOption& given, bool& is_revision) {
@@ -215,7 +215,7 @@ void log_outputs(const GivenOption& given, std::vector<std::string>& out) {
 void log_format(const GivenOption& given, bool& is_json) {
   const std::string format = option_text::to_lower(given.text);
   is_json = format == "json";
-  if (!is_json && format != "console") given.warn("is not one of console, json, and is ignored");
+  if (!is_json && format != "console") given.refuse("is not one of console, json");
 }
 
 }  // namespace rallypoint::server::option_parsers

@@ -4,9 +4,11 @@
 
 #include <algorithm>
 #include <cctype>
+#include <functional>
 #include <optional>
 
 #include "raft/base/option_text.h"
+#include "raft/base/spelling.h"
 #include "server/common/config/doubtful_texts.h"
 #include "server/common/config/options_table.h"
 
@@ -16,8 +18,11 @@ namespace {
 constexpr std::string_view kExitWithParent = "RALLYPOINT_EXIT_WITH_PARENT";
 constexpr std::string_view kVariablePrefixes[] = {"RALLYPOINT_", "ETCD_"};
 constexpr std::string_view kRootPassword = "ROOT_PASSWORD";
-/// Clients read these, after one of the prefixes. A member often shares its environment with them.
-constexpr std::string_view kClientVariables[] = {"CACERT", "CA_CERT", "CACERT_FILE", "CA_CERT_FILE"};
+/// Clients and Bitnami's scripts read these, after one of the prefixes. A member often shares its environment
+/// with them, and only these of their names resemble an option.
+constexpr std::string_view kOthersVariables[] = {
+    "AUTH_JWT_TOKEN", "CACERT",     "CACERT_FILE", "CA_CERT",   "CA_CERT_FILE", "CLIENT_CERT",
+    "CLIENT_KEY",     "CLIENT_URL", "CLIENT_URLS", "CONF_FILE", "PASSWORD_FILE"};
 
 std::string variable_name(std::string_view prefix, std::string_view option) {
   std::string name(prefix);
@@ -89,20 +94,22 @@ const char* reason_to_keep_padding(const std::string& option, const std::string&
 
 class VariableReader {
  public:
-  VariableReader(OptionValues& values, OptionFindings& findings) : values_(values), findings_(findings) {}
+  VariableReader(OptionUse use, OptionValues& values, OptionFindings& findings)
+      : use_(use), values_(values), findings_(findings) {}
 
   void read(std::string_view prefix, const std::string& name, const std::string& value) {
     const OptionRow* row = option_of_variable(prefix, name);
-    if (row == nullptr) return note_unknown(prefix, name, value);
+    if (row == nullptr) return;
     if (row->is_security && without_padding(value).empty()) warn(name, "is empty and is ignored");
     if (value.empty()) return;
     const std::string option(row->name);
     const auto [present, is_new] = values_.emplace(option, value);
     if (is_new) return void(variables_[option] = name);
-    if (without_padding(present->second) == without_padding(value)) return;
-    const auto winner = variables_.find(option);
-    warn(name, "is ignored, because " + (winner != variables_.end() ? winner->second : "--" + option) +
-                   " is set too; remove one of them");
+    const bool has_flag = !variables_.contains(option);
+    if (has_flag && use_ == OptionUse::kCommand) return;
+    if (!is_same_value(option, without_padding(present->second), without_padding(value)))
+      findings_.refused.set((has_flag ? "--" + option : variables_[option]) + " and " + name +
+                            " have different values; remove one of them");
   }
 
   /// The map has data-dir before name, whose rule depends on it.
@@ -131,55 +138,68 @@ class VariableReader {
     findings_.warnings.push_back("the environment variable " + name + " " + text);
   }
 
-  void note_near_miss(std::string_view prefix, const std::string& name, const std::string& value) {
-    const std::string intended = intended_name(name);
-    const size_t prefix_bytes = intended.find('_') + 1;  // It is 0 without an underscore.
-    const std::string rest = intended.substr(prefix_bytes);
-    const size_t typos = edit_distance(intended.substr(0, prefix_bytes), prefix);
-    const std::string corrected = std::string(prefix) + rest;
-    if (typos > 1 ||
-        (typos == 1 && rest != kRootPassword && option_of_variable(prefix, corrected) == nullptr))
-      return;
-    // Docker's links copy the variables of another container to NAME_ENV_*.
-    if (is_service_variable(name, value) || rest.starts_with("ENV_") ||
-        std::ranges::count(kClientVariables, rest) != 0)
-      return;
-    const auto option = resembled_security_option(rest, NameSource::kShared);
-    if (!option || !asks_for_security(*option, without_padding(value))) return;
-    const std::string meant = *option == "root-password-file" && rest.find("FIL") == std::string::npos
-                                  ? std::string(prefix).append(kRootPassword)
-                                  : variable_name(prefix, *option);
-    findings_.near_misses.push_back(
-        {rest, *option,
-         "the environment variable \"" + name + "\" names no option; write " + meant + ", or remove it"});
-  }
-
-  void note_unknown(std::string_view prefix, const std::string& name, const std::string& value) {
-    if (name == std::string(prefix).append(kRootPassword)) return;
-    note_near_miss(prefix, name, value);
-    if (const std::string intended = intended_name(name); option_of_variable(prefix, intended) != nullptr)
-      return warn("\"" + name + "\"", "is ignored; write its name as " + intended);
-    // The Python package finds its programs with the last two, and the servers that it starts inherit them.
-    if (name == kExitWithParent || name == "RALLYPOINT_BINARY" || name == "RALLYPOINT_C_LIBRARY") return;
-    if (name.starts_with(prefix) && !is_service_variable(name, value))
-      warn(name, "names no option and is ignored");
-  }
-
+  const OptionUse use_;
   OptionValues& values_;
   OptionFindings& findings_;
   OptionVariables variables_;
 };
 
-}  // namespace
+void check_unknown_variable(std::string_view prefix, const std::string& name, const std::string& value,
+                            const OptionValues& values, OptionFindings& findings) {
+  if (option_of_variable(prefix, name) != nullptr || name == std::string(prefix).append(kRootPassword))
+    return;
+  // The Python package finds its programs with the last two, and the servers that it starts inherit them.
+  if (name == kExitWithParent || name == "RALLYPOINT_BINARY" || name == "RALLYPOINT_C_LIBRARY") return;
+  if (value.empty() || is_service_variable(name, value)) return;
+  const std::string intended = intended_name(name);
+  const std::string head = intended.substr(0, intended.find('_') + 1);  // It is empty without an underscore.
+  const std::string rest = intended.substr(head.size());
+  // Only one of the two parts may be wrong. A prefix with a number, such as ETCD2_, is meant as it is.
+  const bool is_known =
+      rest == kRootPassword || option_of_variable(prefix, std::string(prefix) + rest) != nullptr;
+  if (head != prefix && (!is_known || head.find_first_of("0123456789") != std::string::npos ||
+                         spelling::edit_distance(head, prefix) > 1))
+    return;
+  // Docker's links copy the variables of another container to NAME_ENV_*.
+  if (rest.starts_with("ENV_") || std::ranges::contains(kOthersVariables, rest)) return;
+  std::string as_option = option_text::to_lower(rest);
+  std::ranges::replace(as_option, '_', '-');
+  const std::string option = is_experiment_of_etcd(as_option) ? "" : resembled_option(as_option);
+  if (option.empty())
+    return findings.warnings.push_back("the environment variable " + name +
+                                       " names no option and is ignored");
+  if (is_same_value(option, without_padding(value), text_value(values, option))) return;
+  const std::string meant = option == "root-password-file" && !rest.contains("FIL")
+                                ? std::string(prefix).append(kRootPassword)
+                                : variable_name(prefix, option);
+  findings.refused.set("the environment variable \"" + name + "\" names no option; write " + meant +
+                       ", or remove it");
+}
 
-OptionVariables read_variables(const std::vector<std::string>& environment, OptionValues& values,
-                               OptionFindings& findings) {
-  VariableReader reader(values, findings);
+/// Calls `visit` with a prefix, a name and a value, for each of the two prefixes and each entry.
+template <typename Visit>
+void for_each_variable(const std::vector<std::string>& environment, Visit visit) {
   for (const std::string_view prefix : kVariablePrefixes)
     for (const std::string& entry : environment)
       if (const size_t equals = entry.find('='); equals != std::string::npos)
-        reader.read(prefix, entry.substr(0, equals), entry.substr(equals + 1));
+        visit(prefix, entry.substr(0, equals), entry.substr(equals + 1));
+}
+
+}  // namespace
+
+OptionVariables read_variables(const std::vector<std::string>& environment, OptionUse use,
+                               OptionValues& values, OptionFindings& findings) {
+  VariableReader reader(use, values, findings);
+  for_each_variable(environment, std::bind_front(&VariableReader::read, &reader));
   return reader.finish();
+}
+
+void check_unknown_variables(const std::vector<std::string>& environment, const OptionValues& values,
+                             OptionFindings& findings) {
+  for_each_variable(environment,
+                    [&](std::string_view prefix, const std::string& name, const std::string& value) {
+                      check_unknown_variable(prefix, name, value, values, findings);
+                    });
 }
 
 void read_root_password(const std::vector<std::string>& environment, Options& options,
@@ -195,10 +215,10 @@ void read_root_password(const std::vector<std::string>& environment, Options& op
     std::string password = entry->substr(name.size() + 1);
     password.erase(password.find_last_not_of("\r\n") + 1);  // Env files and Kubernetes Secrets leave these.
     if (options.requires_authentication()) {
-      if (password != options.founding_root_password)
-        warn("is ignored, because " +
-             (options.root_password_file.empty() ? options.root_password_variable : "--root-password-file") +
-             " is set too");
+      if (!password.empty() && password != options.founding_root_password)
+        findings.dropped.set(
+            (options.root_password_file.empty() ? options.root_password_variable : "--root-password-file") +
+            " and " + name + " both give root a password; remove one of them");
     } else if (password.empty()) {
       // Bitnami's image and its charts set ETCD_ROOT_PASSWORD to an empty text for a cluster without users.
       if (prefix == "RALLYPOINT_") findings.dropped.set(name + " is empty; give it a password, or remove it");
@@ -212,14 +232,14 @@ void read_root_password(const std::vector<std::string>& environment, Options& op
   }
 }
 
-bool read_exit_with_parent(const std::vector<std::string>& environment, std::vector<std::string>& warnings) {
+bool read_exit_with_parent(const std::vector<std::string>& environment, OptionFindings& findings) {
   const std::string name(kExitWithParent);
   for (const std::string& entry : environment) {
     if (!entry.starts_with(name + "=")) continue;
     const std::string value = without_padding(std::string_view(entry).substr(name.size() + 1));
     const std::optional<bool> flag = option_text::parse_bool(value);
     if (!flag && !value.empty())
-      warnings.push_back("the environment variable " + name + " is ignored; set it to 1 or 0");
+      findings.dropped.set("the environment variable " + name + " is neither 1 nor 0");
     return flag.value_or(false);
   }
   return false;

@@ -21,7 +21,7 @@ namespace rallypoint::server {
 namespace {
 
 constexpr std::string_view kMetricsUser = "metrics";
-/// The rest of a longer file is not read.
+/// A longer file is refused.
 constexpr size_t kPasswordFileBytesMax = 64 << 10;
 constexpr std::chrono::milliseconds kViewPollPeriod{10};
 constexpr std::chrono::milliseconds kPasswordFilePeriod{1000};
@@ -79,13 +79,15 @@ void add_user_changes(const UserFromFile& wanted, const auth::Policy& policy, in
 }  // namespace
 
 PasswordInFile read_password_file(const std::string& path) {
-  std::string text(kPasswordFileBytesMax, '\0');
+  std::string text(kPasswordFileBytesMax + 1, '\0');
   const int file = ::open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
   const ssize_t size = file < 0 ? -1 : ::read(file, text.data(), text.size());
   const int error = errno;
   if (file >= 0) ::close(file);
   if (size < 0) return {Status::invalid_argument("can't read " + path + ": " + std::strerror(error)), ""};
   text.resize(static_cast<size_t>(size));
+  if (text.size() > kPasswordFileBytesMax)
+    return {Status::invalid_argument(path + " is larger than 64KiB"), ""};
   PasswordInFile found{saved_text::find_password(text), saved_text::literal_first_line(text)};
   const Status status = found.meant.is_ok() ? validate_password(*found.meant) : found.meant.status();
   if (!status.is_ok()) found.meant = Status::invalid_argument(path + ": " + status.message());

@@ -81,8 +81,8 @@ Status MemberCommandLine::confirm(const std::string& question) const {
   if (!asks_) return Status::ok();
   std::printf("%s Type yes: ", question.c_str());
   std::fflush(stdout);
-  std::string line;
-  std::getline(std::cin, line);
+  char line[64] = {};  // The input may have no end, and a longer line is no consent.
+  if (!std::cin.getline(line, sizeof line)) line[0] = '\0';
   const std::string word = option_text::to_lower(option_text::trim(line));
   if (word == "yes" || word == "y") return Status::ok();
   return {Code::kCancelled, "nothing was changed; type yes, or give --yes"};

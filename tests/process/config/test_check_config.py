@@ -35,8 +35,8 @@ def test_it_creates_no_files_and_shows_warnings(binary: str, tmp_path: pathlib.P
     (tmp_path / "c.yaml").write_text(
         "data-dir: a/b\nlog-outputs: log\naudit-log: audit\nauto-tls: true\npeer-auto-tls: true\n"
     )
-    code, out = check(binary, tmp_path, "--config-file=c.yaml", ETCD_NAME="x")
-    assert code == 0 and "warning: " in out and "ETCD_NAME" in out and "a/b is valid" in out
+    code, out = check(binary, tmp_path, "--config-file=c.yaml", ETCD_OTHER="x")
+    assert code == 0 and "warning: " in out and "ETCD_OTHER" in out and "a/b is valid" in out
 
 
 def test_backup_paths_cause_only_warnings_if_a_peer_may_have_data(binary: str, tmp_path: pathlib.Path) -> None:

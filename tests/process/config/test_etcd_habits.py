@@ -139,7 +139,7 @@ def test_options_of_commands_may_stand_anywhere(make_cluster: MakeCluster) -> No
     assert "is healthy" in run(cluster, f"--cluster {here} endpoint health")
     assert "needs an argument: --user" in run(cluster, f"{here} get k --user", 1)
     assert "etcd Version" in run(cluster, "--name get --version")
-    assert "not encrypted" in run(cluster, f"--cacert ca --cert c --key k {here} put k v")
+    assert "not be encrypted" in run(cluster, f"--cacert ca --cert c --key k {here} put k v", 128)
     assert "--discovery-srv" in run(cluster, f"-d domain {here} get k", 1)
     assert "added" in run(cluster, f"{here} member --peer-urls unix://nobody add n2 --learner")
     assert "etcd Version" in run(cluster, "-wal-dir wal --version")
@@ -150,7 +150,8 @@ def test_options_of_a_restore_may_stand_anywhere(make_cluster: MakeCluster, monk
     here = f"--endpoints {cluster.nodes[0].client_url}"
     run(cluster, f"{here} snapshot save saved")
     (cluster.base / "etcd.yml").write_text("data-dir: from-file")
-    assert "--data-dir from" in run(cluster, "snapshot restore saved --config-file etcd.yml --data-dir ignored")
+    assert "different values" in run(cluster, "snapshot restore saved --config-file etcd.yml --data-dir other", 2)
+    run(cluster, "snapshot restore saved --config-file etcd.yml")
     monkeypatch.setenv("ETCD_CONFIG_FILE", "etcd.yml")
     for directory, line in {
         "a": "snapshot restore --data-dir a saved",

@@ -63,29 +63,32 @@ TEST_F(Surroundings, PaddingStaysWhereAMemberDependsOnIt) {
 
 TEST(Variables, NoneIsMisreadOrDroppedSilently) {
   for (const char* entry :
-       {"ETCD_DATA_DIR=d # comment", "ETCD_DATA_DIR=~/d", "ETCD_DATA_DIR=${HOME}/d", "ETCD_DATA_DIR=\"d",
-        "etcd_data_dir=d", "export ETCD_DATA_DIR=d", "ETCD_DATA_DIR =d", "ETCD_DATA-DIR=d",
-        "\xef\xbb\xbf"
-        "ETCD_DATA_DIR=d"})
+       {"ETCD_DATA_DIR=d # comment", "ETCD_DATA_DIR=~/d", "ETCD_DATA_DIR=${HOME}/d", "ETCD_DATA_DIR=\"d"})
     EXPECT_THAT(parse_options({}, {entry}).warnings, ElementsAre(HasSubstr("ETCD_DATA_DIR"))) << entry;
-  for (const char* entry :
-       {"RALLYPOINT_EXIT_WITH_PARENT=please", "RALLYPOINT_PORT=2379", "ETCD_CLIENT_PORT_NUMBER=1"})
+  for (const char* entry : {"RALLYPOINT_PORT=2379", "ETCD_CLIENT_PORT_NUMBER=1"})
     EXPECT_EQ(parse_options({}, {entry}).warnings.size(), 1U) << entry;
+  EXPECT_FALSE(parse_options({}, {"RALLYPOINT_EXIT_WITH_PARENT=please"}).options);
 }
 
-TEST(Variables, AnOverriddenOneIsNamedWithoutItsValue) {
-  EXPECT_THAT(parse_options({"--name=a", "--data-dir=d"}, {"ETCD_NAME=b", "ETCD_DATA_DIR=d"}).warnings,
-              ElementsAre(HasSubstr("ETCD_NAME is ignored, because --name")));
-  EXPECT_THAT(parse_options({}, {"ETCD_AUTH_TOKEN=canary", "RALLYPOINT_AUTH_TOKEN=simple"}).warnings,
-              ElementsAre(AllOf(HasSubstr("ETCD_AUTH_TOKEN is ignored, because RALLYPOINT_AUTH_TOKEN"),
-                                Not(HasSubstr("canary")))));
+TEST(Variables, OneThatResemblesAnOptionIsRefusedUnlessThatHasItsValue) {
+  for (const std::string name :
+       {"etcd_data_dir", "export ETCD_DATA_DIR", "ETCD_DATA_DIR ", "ETCD_DATA-DIR", "\ufeffETCD_DATA_DIR",
+        "ETCD_DATADIR", "ETCD_DATA_DRI", "ETDC_DATA_DIR", "ETCD_DATA_DIRECTORY", "ETCD_DATA_PATH"}) {
+    EXPECT_THAT(parse_options({}, {name + "=d"}).error, HasSubstr("write ETCD_DATA_DIR,")) << name;
+    EXPECT_TRUE(parse_options({"--data-dir=d"}, {name + "=d"}).options) << name;
+  }
+}
+
+TEST(Variables, AContradictedOneIsNamedWithoutItsValue) {
+  EXPECT_THAT(parse_options({}, {"ETCD_AUTH_TOKEN=canary", "RALLYPOINT_AUTH_TOKEN=simple"}).error,
+              AllOf(HasSubstr("RALLYPOINT_AUTH_TOKEN and ETCD_AUTH_TOKEN"), Not(HasSubstr("canary"))));
 }
 
 TEST_F(Surroundings, ErrorsAndConfigFilesNameTheVariable) {
   EXPECT_THAT(parse_options({}, {"ETCD_THREADS=many"}).error, HasSubstr("(ETCD_THREADS sets --threads)"));
   write("/c.yaml", "name: a\n");
-  EXPECT_THAT(parse_options({"--config-file", root + "/c.yaml"}, {"ETCD_NAME=b"}).warnings,
-              ElementsAre(HasSubstr("ETCD_NAME")));
+  EXPECT_THAT(parse_options({"--config-file", root + "/c.yaml"}, {"ETCD_NAME=b"}).error,
+              HasSubstr("ETCD_NAME"));
 }
 
 TEST(Variables, ThoseOfKubernetesServicesCauseNoWarning) {

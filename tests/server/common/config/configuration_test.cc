@@ -71,24 +71,26 @@ TEST_F(Configuration, FileInUtf16MayHaveTabs) {
   EXPECT_THAT(accepted(from_file(big_endian)).cors, ElementsAre("\u4e2d\u00e9"));
 }
 
-TEST_F(Configuration, FileWithoutADataDirectoryDoesNotHideExistingData) {
-  const std::vector<std::string> flags = {"--data-dir=" + root_,
-                                          "--config-file=" + write("/etcd.yml", "name: a")};
-  accepted(parse_options(flags, {}));
-  write("/identity", "");
-  EXPECT_THAT(parse_options(flags, {}).error, HasSubstr("data-dir: " + root_));
-  write("/etcd.yml", "data-dir: other");
-  EXPECT_EQ(accepted(parse_options(flags, {})).data_dir, "other");
+TEST_F(Configuration, NothingBesideAFileMovesAMemberOrDeletesItsHistory) {
+  const std::string file = "--config-file=" + write("/etcd.yml", "name: a\ndata-dir:");
+  for (const std::string flag :
+       {"--data-dir=d", "--initial-cluster=a=http://h:1", "--initial-cluster-token=t", "--join=h",
+        "--listen-peer-urls=", "--listen-client-urls=http://0.0.0.0:1", "--auto-compaction-retention=1h"})
+    EXPECT_THAT(parse_options({file, flag}, {}).error,
+                HasSubstr(flag.substr(0, flag.find('=')) + " does not apply"));
+  EXPECT_THAT(parse_options({file}, {"ETCD_DATA_DIR=d"}, OptionUse::kCommand).error,
+              HasSubstr("ETCD_DATA_DIR"));
+  accepted(parse_options({file, "--name=a"}, {"ETCD_INITIAL_CLUSTER_STATE=new"}));
 }
 
-TEST_F(Configuration, SettingsThatTheFirstReleaseAcceptedStillStartAMember) {
-  for (const char* variable :
-       {"ETCD_PROXY=on", "ETCD_LISTEN_CLIENT_HTTP_URLS=https://localhost:2382",
-        "ETCD_PEER_CLIENT_CERT_FILE=x", "ETCD_PEER_CLIENT_KEY_FILE=x", "ETCD_CLIENT_CERT_ALLOWED_CN=x"}) {
-    const ParsedOptions parsed = parse_options({}, {variable});
-    EXPECT_EQ(accepted(parsed).listen_client_urls.size(), 1U) << variable;
-    EXPECT_THAT(parsed.warnings, ElementsAre(HasSubstr("has no effect here; "))) << variable;
-  }
+TEST_F(Configuration, AValueThatWouldHaveNoEffectIsRefused) {
+  for (const std::string flag :
+       {"--proxy=on", "--listen-client-http-urls=https://localhost:2382", "--peer-client-cert-file=x",
+        "--peer-client-key-file=x", "--client-cert-allowed-cn=x", "--data-dir=", "--metrics=all",
+        "--backup-keep=3", "--log-format=xml", "--warning-apply-duration=soon", "--bcrypt-cost=99",
+        "--auth-token=simple,ttl=1h", "--auth-token=jwt,ttl=0s", "--auto-compaction-retention=-1h",
+        "--v2-deprecation=write_only", "--max-learners=none"})
+    EXPECT_THAT(parse_options({flag}, {}).error, HasSubstr(flag.substr(0, flag.find('=')) + ": "));
   EXPECT_TRUE(from_flag("--listen-client-http-urls=http://localhost:2379").listen_client_http_urls.empty());
   from_flag("--config-file=false");
   accepted(parse_options({"--name=a ", "--initial-cluster=a =http://localhost:2380"}, {}));
@@ -105,9 +107,7 @@ TEST_F(Configuration, FileHasEtcdsFormsOfNumbers) {
   EXPECT_EQ(accepted(from_file("quota-backend-bytes: 8 GiB")).quota_backend_bytes, 8ULL << 30);
   EXPECT_EQ(accepted(from_file("election-timeout: 2e+03")).election_timeout_ms, 2000U);
   EXPECT_EQ(accepted(from_file("grpc-keepalive-interval: -1")).grpc_keepalive_interval_ms, 0U);
-  const ParsedOptions parsed = from_file("grpc-keepalive-timeout: 20");
-  EXPECT_EQ(accepted(parsed).grpc_keepalive_timeout_ms, Options().grpc_keepalive_timeout_ms);
-  EXPECT_THAT(parsed.warnings, testing::Contains(HasSubstr("as in 20s")));
+  EXPECT_THAT(from_file("grpc-keepalive-timeout: 20").error, HasSubstr("is not a time"));
 }
 
 TEST_F(Configuration, AnEmptyInitialClusterStopsOnlyAMemberWithoutData) {
@@ -117,14 +117,37 @@ TEST_F(Configuration, AnEmptyInitialClusterStopsOnlyAMemberWithoutData) {
   accepted(parse_options(flags, {}));
 }
 
-TEST_F(Configuration, FileReplacesFlagsAndEnvironmentWithAWarning) {
-  const std::string path = write("/etcd.yml", "name: first\nname: file\ndata_dir: x");
-  const ParsedOptions parsed =
-      parse_options({"--name=flag"}, {"ETCD_CONFIG_FILE=" + path, "ETCD_DATA_DIR=y"});
-  EXPECT_EQ(accepted(parsed).data_dir, "./file.rallypoint");
-  EXPECT_THAT(parsed.warnings,
-              ElementsAre(HasSubstr("line 2: name replaces"), HasSubstr("did you mean --data-dir"),
-                          HasSubstr("--data-dir from"), HasSubstr("--name from")));
+TEST_F(Configuration, FlagsAndVariablesAddToAFileAndMustNotContradictIt) {
+  const std::string variable = "ETCD_CONFIG_FILE=" + write("/etcd.yml", "threads: 2\ngroup-access: yes");
+  const Options options =
+      accepted(parse_options({"--backup-dir=/b", "--group-access"}, {variable, "ETCD_BACKUP_KEEP=3"}));
+  EXPECT_EQ(options.threads, 2U);
+  EXPECT_EQ(options.backup_dir, "/b");
+  EXPECT_EQ(options.backup_keep, 3U);
+  EXPECT_THAT(parse_options({"--threads=3"}, {variable}).error, HasSubstr("--threads and the key threads"));
+  EXPECT_THAT(parse_options({"--max-learners=1", "--experimental-max-learners=0"}, {}).error,
+              HasSubstr("another value"));
+}
+
+TEST_F(Configuration, AFileBeyondALimitIsRefused) {
+  const auto times = [](size_t count, const std::string& text) {
+    std::string all;
+    while (count-- > 0) all += text;
+    return all;
+  };
+  const std::pair<std::string, const char*> cases[] = {
+      {"name: " + times(30'000, "[") + times(30'000, "]"), "16 levels"},
+      {times(30'000, "{\"a\":"), "16 levels"},
+      {times(30'000, "- "), "16 levels"},
+      {times(30'000, "? "), "16 levels"},
+      {"cors: [" + times(30'000, "&a b,") + "]", "more than 10000"},
+      {times(30'000, "---\n"), "more than 10000"},
+      {"%TAG !a! b\n---\nname: a", "%TAG"},
+      {"name: &a " + times(100'000, "a") + "\ncors: [" + times(100, "*a,") + "]", "aliases expand"},
+      {"? " + times(100'000, "a") + "\n: b", "128 bytes"},
+      {"join: " + times(30'000, "a,"), "1000 items"},
+  };
+  for (const auto& [text, cause] : cases) EXPECT_THAT(from_file(text).error, HasSubstr(cause));
 }
 
 TEST_F(Configuration, BadFileIsRefusedWithItsCause) {
@@ -136,15 +159,19 @@ TEST_F(Configuration, BadFileIsRefusedWithItsCause) {
       {"name: \u201ca\u201d", "typographic quote"},
       {"name: caf\xe9 x", "UTF-8"},
       {"name: a\n---\nname: b", "second document"},
-      {"&self {<<: *self}", "too many keys"},
+      {"&self {<<: *self}", "more than 1000 keys"},
       {"snapshot-count: 1.5", "--snapshot-count: \"1.5\""},
       {"client-transport-security:\n  cert-file: x", "--cert-file: TLS"},
       {"peer-transport-security: {allowed-cn: [x]}", "--peer-cert-allowed-cn: TLS"},
       {"discovery-config: {token: x}", "--discovery-token"},
       {"backup-interval: 20", "such as 30m"},
       {"cors: *", "quotes"},
-      {"root-pasword-file: x", "write root-password-file"},
-      {"root-password: x", "write root-password-file"},
+      {"root-pasword-file: x", "did you mean root-password-file"},
+      {"name: a\ndata_dir: x", "line 2: data_dir is not an option"},
+      {"storage: {data-dir: x}", "storage is not an option"},
+      {"data_dir: &d x\nbackup-dir: *d", "did you mean data-dir"},
+      {"experimental-backup-dir: x", "is not an option"},
+      {"name: a\nname: b", "line 2: name has another value"},
   };
   for (const auto& [text, cause] : cases)
     EXPECT_THAT(from_file(text).error, AllOf(HasSubstr("etcd.yml"), HasSubstr(cause))) << text;

@@ -121,9 +121,10 @@ TEST(Options, ComeFromTheEnvironmentToo) {
   EXPECT_EQ(options.data_dir, "/d");
 }
 
-TEST(Options, OfTheCommandLineWinOverTheEnvironment) {
-  EXPECT_EQ(good({"--name=cli"}, {"ETCD_NAME=env", "RALLYPOINT_NAME=own"}).name, "cli");
-  EXPECT_EQ(good({}, {"ETCD_NAME=env", "RALLYPOINT_NAME=own"}).name, "own");
+TEST(Options, OfTheCommandLineWinOverTheEnvironmentOnlyInACommand) {
+  EXPECT_THAT(parse({"--name=cli"}, {"ETCD_NAME=env"}).error, HasSubstr("--name and ETCD_NAME"));
+  EXPECT_EQ(good({"--name=a"}, {"ETCD_NAME=a", "RALLYPOINT_NAME=a"}).name, "a");
+  EXPECT_EQ(parse_options({"--name=cli"}, {"ETCD_NAME=env"}, OptionUse::kCommand).options.value().name, "cli");
 }
 
 TEST(Options, WarnOfUnknownVariablesAndGoOn) {
