@@ -31,6 +31,8 @@ constexpr size_t kConfigTokensMax = 10'000;
 /// Aliases can repeat a text very often. Each use counts its bytes, and kScalarOverheadBytes more.
 constexpr size_t kExpandedBytesMax = 4 * kConfigBytesMax;
 constexpr size_t kScalarOverheadBytes = 64;
+/// Each key that is no option is compared with all options.
+constexpr size_t kUnknownKeysMax = 100;
 /// No option has a longer name.
 constexpr size_t kConfigKeyBytesMax = 128;
 /// How a flag writes a list without items. An empty text would ask for the default.
@@ -209,6 +211,8 @@ class ConfigDocument {
       if (!text.is_ok()) return text.status();
       const bool is_empty_list = value.type == YAML_SEQUENCE_NODE && text->empty();
       setting.value = is_empty_list && lists_the_allowed(*row) ? kEmptyList : *text;
+    } else if (unknown_.size() == kUnknownKeysMax) {
+      return config_error(key.start_mark, "more than 100 keys are no options; is it the right file?");
     } else {
       unknown_.emplace_back(settings_.size(), &value);
     }

@@ -16,6 +16,7 @@ using NameWords = std::vector<std::string>;
 
 /// The rest of a longer name is not compared.
 constexpr size_t kComparedNameBytesMax = 128;
+constexpr size_t kComparedWordsMax = 8;
 
 /// Other words for an option, without separators. Each option also stands for itself.
 constexpr std::pair<std::string_view, std::string_view> kOtherSpellings[] = {
@@ -55,6 +56,7 @@ NameWords words_of_name(std::string_view name) {
     previous = c;
   }
   std::erase(words, "");
+  if (words.size() > kComparedWordsMax) words.resize(kComparedWordsMax);
   return words;
 }
 
@@ -62,7 +64,7 @@ NameWords words_of_name(std::string_view name) {
 bool has_spelling(const NameWords& words, std::string_view letters) {
   for (auto first = words.begin(); first != words.end(); ++first) {
     std::string run;
-    for (auto last = first; last != words.end(); ++last)
+    for (auto last = first; last != words.end() && run.size() <= letters.size(); ++last)
       if (run += * last; letters.size() < 7 ? run == letters : spelling::is_slip_for(run, letters))
         return true;
   }
@@ -80,11 +82,13 @@ bool is_part_of_option(const NameWords& words, const NameWords& option) {
   });
 }
 
-/// One word, such as "name" or "metrics", occurs in too many names of other programs to be evidence.
+/// One word, such as "name" or "metrics", occurs in too many names of other programs to be evidence. It
+/// counts only if it is all of the name and begins the option of a path, as in ETCD_DATA.
 bool resembles_row(const NameWords& words, const std::string& letters, const OptionRow& row) {
   const NameWords known = words_of_name(row.name);
   const std::string known_letters = spelling::letters_of(row.name);
-  return spelling::is_slip_for(letters, known_letters) ||
+  const bool is_path = known.size() == 2 && (row.value_name == "PATH" || row.value_name == "FILE");
+  return spelling::is_slip_for(letters, known_letters) || (is_path && letters == known[0]) ||
          ((known.size() > 1 || row.is_security) && has_spelling(words, known_letters)) ||
          (known.size() > 1 && words.size() > 1 && is_part_of_option(words, known));
 }

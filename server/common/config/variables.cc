@@ -21,8 +21,9 @@ constexpr std::string_view kRootPassword = "ROOT_PASSWORD";
 /// Clients and Bitnami's scripts read these, after one of the prefixes. A member often shares its environment
 /// with them, and only these of their names resemble an option.
 constexpr std::string_view kOthersVariables[] = {
-    "AUTH_JWT_TOKEN", "CACERT",     "CACERT_FILE", "CA_CERT",   "CA_CERT_FILE", "CLIENT_CERT",
-    "CLIENT_KEY",     "CLIENT_URL", "CLIENT_URLS", "CONF_FILE", "PASSWORD_FILE"};
+    "AUTH_JWT_TOKEN", "CA",        "CACERT",      "CACERT_FILE",  "CA_CERT",
+    "CA_CERT_FILE",   "CERT",      "CLIENT_CERT", "CLIENT_KEY",   "CLIENT_URL",
+    "CLIENT_URLS",    "CONF_FILE", "KEY",         "PASSWORD_FILE"};
 
 std::string variable_name(std::string_view prefix, std::string_view option) {
   std::string name(prefix);

@@ -71,9 +71,9 @@ TEST(Variables, NoneIsMisreadOrDroppedSilently) {
 }
 
 TEST(Variables, OneThatResemblesAnOptionIsRefusedUnlessThatHasItsValue) {
-  for (const std::string name :
-       {"etcd_data_dir", "export ETCD_DATA_DIR", "ETCD_DATA_DIR ", "ETCD_DATA-DIR", "\ufeffETCD_DATA_DIR",
-        "ETCD_DATADIR", "ETCD_DATA_DRI", "ETDC_DATA_DIR", "ETCD_DATA_DIRECTORY", "ETCD_DATA_PATH"}) {
+  for (const std::string name : {"etcd_data_dir", "export ETCD_DATA_DIR", "ETCD_DATA_DIR ", "ETCD_DATA-DIR",
+                                 "\ufeffETCD_DATA_DIR", "ETCD_DATADIR", "ETCD_DATA_DRI", "ETDC_DATA_DIR",
+                                 "ETCD_DATA_DIRECTORY", "ETCD_DATA_PATH", "ETCD_DATA"}) {
     EXPECT_THAT(parse_options({}, {name + "=d"}).error, HasSubstr("write ETCD_DATA_DIR,")) << name;
     EXPECT_TRUE(parse_options({"--data-dir=d"}, {name + "=d"}).options) << name;
   }

@@ -145,6 +145,7 @@ TEST_F(Configuration, AFileBeyondALimitIsRefused) {
       {"%TAG !a! b\n---\nname: a", "%TAG"},
       {"name: &a " + times(100'000, "a") + "\ncors: [" + times(100, "*a,") + "]", "aliases expand"},
       {"? " + times(100'000, "a") + "\n: b", "128 bytes"},
+      {times(101, "experimental-a: 1\n"), "100 keys"},
       {"join: " + times(30'000, "a,"), "1000 items"},
   };
   for (const auto& [text, cause] : cases) EXPECT_THAT(from_file(text).error, HasSubstr(cause));
