@@ -3,8 +3,8 @@
 //
 // parse_options() prints nothing and never exits: it returns what to print and with which code to end, so that main
 // decides and a test can look. Rules of the names: etcd's flags, single or double dash, `--flag value` or
-// `--flag=value`, bare booleans; ETCD_* and RALLYPOINT_* in the environment, of which the command line wins.
-// With --config-file, the file replaces both, as in etcd. A security option that would be lost stops the start.
+// `--flag=value`, bare booleans; ETCD_* and RALLYPOINT_* in the environment; the keys of --config-file.
+// All these add up. A setting that would not be obeyed stops the start: a wrong name, or a second value.
 #pragma once
 
 #include <cstdint>

@@ -219,8 +219,9 @@ def test_a_restore_names_its_variables_and_ignores_those_of_a_running_member(
         "ETCD_ELECTION_TIMEOUT": "1",
         "ETCD_CONFIG_FILE": "missing.yml",
     }
-    done = run("snapshot restore -", {**used, **unused, "ETCD_DATA_DIR": "loses"}, input=backup)
+    assert run("snapshot restore -", {**used, "ETCD_DATA_DIR": "other"}, input=backup).returncode == 2
+    done = run("snapshot restore -", {**used, **unused}, input=backup)
     notes = done.stderr.decode()
     assert done.returncode == 0 and all(f"{name} sets" in notes for name in used), notes
-    assert "ETCD_DATA_DIR is ignored" in notes and not any(name in notes for name in unused)
+    assert not any(name in notes for name in unused)
     assert V3(node.start().wait_healthy()).get("k") == "saved"

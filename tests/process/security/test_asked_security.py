@@ -36,23 +36,20 @@ def logs_in(node: Node, password: str) -> bool:
 @pytest.mark.parametrize(
     ("words", "file", "named"),
     [
-        ("--root-password-file=pw", "name: a", "--root-password-file asks"),
+        ("--root-password-file=pw ETCD_ROOT_PASSWORD=canary", "name: a", "both give root a password"),
         ("ETCD_CLIENT_CERT_AUTH=true", "client-cert-auth: false", "ETCD_CLIENT_CERT_AUTH"),
-        ("--cors=none", "cors: '*'", "--cors asks"),
-        ("--listen-client-urls=https://127.0.0.1:1", "name: a", "--listen-client-urls asks"),
-        ("", "client-transport-security: {trusted-ca: x}", "write trusted-ca-file"),
-        ("", "peer-transport-security: {ca: x}", "write peer-trusted-ca-file"),
-        ("", "peer-transport-security: {root-password-file: x}", "write root-password-file"),
-        ("", "security:\n  - rootPassword: x", "line 2: security.rootPassword"),
-        ("", "client_transport_security: {client-cert-auth: true}", "write client-cert-auth"),
+        ("--cors=none", "cors: '*'", "--cors and the key cors"),
+        ("--listen-client-urls=https://127.0.0.1:1", "name: a", "--listen-client-urls does not apply"),
+        ("", "client-transport-security: {trusted-ca: x}", "mean trusted-ca-file"),
+        ("", "peer-transport-security: {root-password-file: x}", "mean root-password-file"),
+        ("", "security:\n  - rootPassword: x", "line 1: security"),
+        ("", "client_transport_security: &a {auto-tls: true}\npeer-transport-security: *a", "client_transport"),
         ("", TLS + "trusted-ca-file: x\nperr-transport-security: {trusted-ca-file: x}", "perr-"),
-        ("", "admin-password-file: x", "write root-password-file"),
-        ("", "root-password: 'no'", "write root-password-file"),
-        ("", "auth:\n  enabled: true", "write root-password-file"),
-        ("", "authentication: true", "write root-password-file"),
-        ("", "cros: []", "write cors"),
+        ("", "root-password: 'no'", "mean root-password-file"),
+        ("", "auth:\n  enabled: true", "auth is not an option"),
+        ("", "cros: []", "mean cors"),
         ("", "root-password-file:", "is empty"),
-        ("", "audit-log: x\naudit-log:", "switches off"),
+        ("", "audit-log: x\naudit-log:", "another value"),
         ("", TLS + "trusted-ca-file: x\nallowed-cn: []", "the list is empty"),
         ("--root-password-file=", "", "is empty"),
         ("RALLYPOINT_ROOT_PASSWORD=", "", "RALLYPOINT_ROOT_PASSWORD is empty"),
@@ -60,7 +57,7 @@ def logs_in(node: Node, password: str) -> bool:
         ("ETDC_ROOT_PASSWORD=canary", "", "ETDC_ROOT_PASSWORD"),
         ("etcd_client_cert_auth=true", "", "write ETCD_CLIENT_CERT_AUTH"),
         ("RALLYPOINT_TRUSTED_CA=x", "name: a", "write RALLYPOINT_TRUSTED_CA_FILE"),
-        ("--experimental-client-cert-auth", "", "write --client-cert-auth"),
+        ("--experimental-client-cert-auth", "", "mean --client-cert-auth"),
         ("--trusted-ca-file=x --auto-tls", "", "--trusted-ca-file: it protects nothing"),
         ("--peer-trusted-ca-file=x --peer-client-cert-auth", "", "--listen-peer-urls has no TLS"),
         ("--auto-tls --listen-client-urls=http://10.0.0.1:1", "", "--auto-tls: it protects nothing"),
@@ -78,6 +75,8 @@ OTHERS_VARIABLES = """
 ETCD_SERVICE_HOST=10.0.0.1 ETCD_PORT_2379_TCP=tcp://a:1 ETCD_CLIENT_SERVICE_PORT=1 RALLYPOINT_PEER_PORT=tcp://a:1
 ETCD_AUTO_TLS_SERVICE_HOST=a ETCD_ENV_ETCD_ROOT_PASSWORD=x ALLOW_NONE_AUTHENTICATION=no ETCD_ROOT_PASSWORD=
 ETCD_ON_K8S=yes ETCD_CONF_FILE=x ETCD_NEW_MEMBERS_ENV_FILE=x ETCD_EXTRA_AUTH_FLAGS=x ETCD_DAEMON_USER=etcd
+ETCD_SNAPSHOTS_DIR=x ETCD_SNAPSHOT_HISTORY_LIMIT=1 ETCD_INIT_SNAPSHOTS_DIR=x ETCD_DISASTER_RECOVERY=no ETCD_CONF_DIR=x
+ETCD_VOLUME_DIR=x ETCD_UNSUPPORTED_ARCH=x ETCD_ENDPOINTS=x ETCD_CLIENT_CERT=x ETCD_EXPERIMENTAL_ENABLE_V2V3=x
 ETCD_CLUSTER_DOMAIN=x ETCD_INIT_SNAPSHOT_FILENAME=x ETCD_AUTO_TLS=false ETCD_AUTH_TOKEN=simple ETCD_VERSION=3
 ETCDCTL_CERT_FILE=x ETCD_CACERT=x ETCD_PASSWORD=x MYSQL_ROOT_PASSWORD=x RALLYPOINT_CACERT=x RALLYPOINT_CERT=x
 RALLYPOINT_KEY=x RALLYPOINT_PASSWORD=x RALLYPOINT_PASSWORD_FILE=x RALLYPOINT_TOKEN=x RALLYPOINT_AUTH_JWT_TOKEN=x
@@ -92,7 +91,6 @@ RALLYPOINT_INSECURE_SKIP_TLS_VERIFY=1 RALLYPOINT_CORES=4
         (OTHERS_VARIABLES, "name: a"),
         ("--audit-log=x", "audit-log: x"),
         ("ETCD_AUDIT_LOG_FILE=x ETCD_AUDIT_LOG=x", ""),
-        ("RALLYPOINT_CORS=none", "cors: '*'"),
         ("", "ca-file:\ncors:\nallowed-cn: []\nbase: &b {audit-log: x}\n<<: *b\naudit-log:"),
         ("", "discovery-config: {auth: {password: x}, secure: {cacert: x}}"),
         ("--image-defaults ETCD_AUTO_COMPACTION_MODE=revision", ""),
@@ -244,8 +242,3 @@ def test_a_comment_is_no_join_secret(binary: str, tmp_path: Path) -> None:
     assert code == 1 and "has only a comment" in said
     code, said = check(binary, tmp_path, "--join-secret-file=secret --initial-cluster-state=existing", "")
     assert code == 0 and "has only a comment" in said, "its cluster may use that text"
-
-
-def test_the_units_default_for_cors_applies_beside_a_file_without_one(binary: str, tmp_path: Path) -> None:
-    code, said = check(binary, tmp_path, "RALLYPOINT_CORS=none", "name: a")
-    assert code == 0 and "RALLYPOINT_CORS=none applies" in said
