@@ -26,7 +26,7 @@ x-options: &options
   RALLYPOINT_LISTEN_PEER_URLS: http://0.0.0.0:2380
   RALLYPOINT_INITIAL_CLUSTER: n1=http://n1:2380,n2=http://n2:2380,n3=http://n3:2380
   RALLYPOINT_AUTO_COMPACTION_RETENTION: 1h
-  RALLYPOINT_CORS: none
+  ALLOW_NONE_AUTHENTICATION: "yes"  # Every user of this machine and every service of this project may change all data.
 
 services:
   n1:

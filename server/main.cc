@@ -43,6 +43,7 @@
 #include "server/lifecycle/recovery/restore_check.h"
 #include "server/lifecycle/recovery/restore_command.h"
 #include "server/lifecycle/recovery/retire_command.h"
+#include "server/lifecycle/recovery/rollout_command.h"
 #include "server/lifecycle/passwords/root_password_reset.h"
 #include "server/common/system/build_info.h"
 #include "server/common/system/cores.h"
@@ -134,7 +135,7 @@ std::vector<std::string> arguments_of_restore(const std::vector<std::string>& ar
 std::optional<int> run_any_command(const Invocation& invocation) {
   const std::vector<std::string>& arguments = invocation.arguments;
   if (invocation.program != "etcdutl")
-    for (const auto command : {run_certs_command, run_leave_out_command, run_marker_command, run_recover_command, run_retire_or_revive_command})
+    for (const auto command : {run_certs_command, run_leave_out_command, run_marker_command, run_recover_command, run_retire_or_revive_command, run_rollout_command})
       if (const auto exit_code = command(arguments)) return exit_code;
   // Up to etcd 3.5, etcdctl restores too.
   if (const auto exit_code = run_restore_command(arguments_of_restore(arguments), invocation.program != "rallypoint")) return exit_code;

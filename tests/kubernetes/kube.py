@@ -103,6 +103,8 @@ class Namespace:
         script = read_block("docs/operations/helm.md", heading)
         # On a busy machine a pod gets so little CPU time that a login of the usual cost would time out.
         values = f"repository=$IMAGE,options.bcrypt-cost=4,{more_values}".rstrip(",")
+        if not self.is_secured:
+            script = script.replace(SECURED.replace("rp-tls", "rp2-tls"), "allowOpenCluster=true")
         return self.shell(script.replace("repository=$IMAGE", values))
 
     def install(self, more_values: str = "") -> None:

@@ -97,6 +97,85 @@ def test_a_rolling_restart_fails_no_call(kube: Namespace, figure: Callable[[str]
     assert "ready to serve" in logs and "environment variable" not in logs
 
 
+@only_plain
+def test_only_a_new_cluster_needs_credentials_or_the_word_for_an_open_one(kube: Namespace) -> None:
+    sentence = "auth.existingSecret, or set allowOpenCluster=true"
+    done = kube.try_shell("helm install rp $CHART --set image.repository=$IMAGE")
+    assert done.returncode != 0 and sentence in done.stderr and not kube.pods()
+
+    def sync(values: str) -> None:
+        """A GitOps tool does this."""
+        kube.shell(f"helm template rp $CHART -n $NS --set image.repository=$IMAGE,{values} | kubectl apply -f -")
+
+    sync("replicas=3")
+    poll("the refusal of a member", lambda: sentence in json.dumps([pod["status"] for pod in kube.pods().values()]))
+    assert not any(map(is_ready, kube.pods().values()))
+    sync("allowOpenCluster=true")
+    kube.wait_for_members(3)
+
+    with kube.writing():
+        sync("replicas=5")
+        kube.wait_for_members(5)
+        kube.delete_pods([0, 1, 2, 3, 4], volumes=[0])
+        kube.wait_for_members(5)
+    kube.shell("helm template rp $CHART -n $NS | kubectl delete --cascade=foreground -f -")
+    kube.shell("helm install rp $CHART --wait --set image.repository=$IMAGE,replicas=5")
+    kube.check_writes()
+
+
+@only_plain
+@pytest.mark.parametrize("is_server_side", ["true", "false"])
+def test_an_upgrade_stops_no_ready_member_while_one_is_down_and_can_repair_it(
+    kube: Namespace, is_server_side: str
+) -> None:
+    values = "image.repository=$IMAGE,allowOpenCluster=true"
+    kube.shell(f"helm install rp $CHART --wait --server-side={is_server_side} --set {values}")
+
+    def break_first_member() -> None:
+        """It stays down until its pod is replaced."""
+        kube.shell("kubectl set image pod/rp-rallypoint-0 rallypoint=localhost/missing:1")
+        poll("a member that is down", lambda: not is_ready(kube.pods()["rp-rallypoint-0"]))
+
+    def has_finished(number: int) -> bool:
+        pods = kube.pods().values()
+        marks = [pod["metadata"].get("annotations", {}).get("restart") for pod in pods if is_ready(pod)]
+        return marks == [str(number)] * 3
+
+    break_first_member()
+    before = kube.lives()
+    with kube.writing() as failures:
+        # The new pod cannot start while this Secret is missing.
+        values = "podAnnotations.restart=1,joinSecret.existingSecret=late"
+        done = kube.try_shell(f"helm upgrade rp $CHART --wait --timeout 10s --reset-then-reuse-values --set {values}")
+        assert done.returncode != 0
+        log = "kubectl logs job/rp-rallypoint-rollout"
+        poll("a waiting rollout", lambda: "waiting until rp-rallypoint-0" in kube.try_shell(log).stdout)
+        assert {name for name, _ in before.items() - kube.lives().items()} == {"rp-rallypoint-0"}
+        assert sum(map(is_ready, kube.pods().values())) == 2
+        kube.shell("kubectl create secret generic late --from-literal=join-secret=text")
+        poll("the rest of the upgrade", lambda: has_finished(1))
+
+        break_first_member()
+        kube.upgrade("podAnnotations.restart=2")
+        assert has_finished(2)
+    assert failures.client == []
+    kube.upgrade("podAnnotations.restart=2")
+    assert kube.shell("kubectl get statefulset rp-rallypoint -o jsonpath={..updateStrategy.type}") == "RollingUpdate"
+
+
+@only_plain
+def test_a_default_that_would_prevent_the_safe_order_is_named_with_its_remedy(kube: Namespace) -> None:
+    kube.shell("""cp -r $CHART older; sed -i '/updateStrategy: .type: RollingUpdate/d' older/templates/statefulset.yaml
+        helm install rp older --wait --set image.repository=$IMAGE,allowOpenCluster=true
+        kubectl set image pod/rp-rallypoint-0 rallypoint=localhost/missing:1""")
+    poll("a member that is down", lambda: not is_ready(kube.pods()["rp-rallypoint-0"]))
+    done = kube.try_shell("helm upgrade rp $CHART --reset-then-reuse-values --set podAnnotations.restart=1")
+    assert done.returncode != 0
+    kube.shell(done.stderr.partition("repeat the upgrade: ")[2].splitlines()[0])
+    kube.upgrade("podAnnotations.restart=1")
+    kube.wait_for_members(3)
+
+
 @only_secured
 def test_certificate_and_passwords_change_without_a_restart(kube: Namespace) -> None:
     kube.install()
@@ -173,7 +252,7 @@ def test_data_survives_an_uninstall_and_a_backup_starts_a_new_release(kube: Name
         kube.shell("""rallypoint certs create --member "rp2=*.rp2-rallypoint-peers.$NS.svc.cluster.local,rp2-rallypoint.$NS.svc"
             kubectl create secret generic rp2-tls --from-file=tls.crt=certs/rp2.crt --from-file=tls.key=certs/rp2.key \\
               --from-file=certs/ca.crt""")
-    kube.follow("Restore", SECURED.replace("rp-tls", "rp2-tls") if kube.is_secured else "")
+    kube.follow("Restore")
     kube.release, kube.set, kube.service = "rp2", "rp2-rallypoint", "rp2-rallypoint"
     kube.wait_for_members(3)
     with kube.writing():

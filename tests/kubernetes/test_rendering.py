@@ -50,9 +50,30 @@ def test_only_the_size_differs_between_sizes_and_nothing_between_install_and_upg
         assert render(f"{values},replicas={size},extraPods={extra}") == expected
 
 
-def test_templates_ask_the_cluster_nothing_and_have_no_hooks() -> None:
-    text = "".join(path.read_text() for path in (CHART / "templates").iterdir())
-    assert [word for word in ("lookup", "IsInstall", "IsUpgrade", "Capabilities", "helm.sh/hook") if word in text] == []
+def test_a_tool_that_only_renders_gets_no_hook_and_no_generated_secret() -> None:
+    done = run_helm(SECURED)
+    assert done.stdout == run_helm(SECURED).stdout
+    assert [word for word in ("helm.sh/hook", "kind: Secret", "kind: Role", "OnDelete") if word in done.stdout] == []
+
+
+@pytest.mark.parametrize(
+    ("values", "may_found"),
+    [
+        ("", False),
+        ("tls.existingSecret=t", False),
+        ("auth.existingSecret=a,joinSecret.existingSecret=j", False),  # The peer port would be a way around the users.
+        ("allowOpenCluster=true", True),
+        (SECURED, True),
+        ("tls.certManager.issuerRef.name=ca,tls.requireClientCertificates=true", True),
+    ],
+)
+def test_members_found_a_cluster_only_with_credentials_or_when_it_may_be_open(values: str, may_found: bool) -> None:
+    objects = render(values)
+    [source] = [one for one in pod_of(objects)["containers"][0]["env"] if one["name"] == "RALLYPOINT_FOUNDING_REFUSAL"]
+    place = source["valueFrom"]["configMapKeyRef"]
+    refusal = objects["ConfigMap", place["name"]]["data"].get(place["key"], "")
+    assert refusal == "" if may_found else "auth.existingSecret, or set allowOpenCluster=true" in refusal
+    assert pod_of(render(f"allowOpenCluster=true,{values}")) == pod_of(objects), "the word restarts no pod"
 
 
 @pytest.mark.parametrize(
@@ -76,7 +97,6 @@ def test_templates_ask_the_cluster_nothing_and_have_no_hooks() -> None:
         ("tls.requireClientCertificates=true", "needs TLS"),
         ("auth.existingSecret=a", "could join"),
         ("auth.metricsPasswordKey=m", "auth.existingSecret"),
-        (f"{SECURED},serviceMonitor.enabled=true", "Prometheus needs a user"),
         ("backup.existingClaim=c", "backup.enabled=true"),
         ("image.repository=registry:5000/rallypoint:0.2.0", "no tag"),
         ("restore.file=f", "restore.existingClaim"),
@@ -100,7 +120,7 @@ def test_the_server_accepts_every_option(values: str, binary: str, tmp_path: Pat
         name: f"{tmp_path}{value}" if value.startswith("/") else value.replace("$(POD_NAME)", "rp-rallypoint-0")
         for name, value in variables_of(render(values)).items()
     }
-    assert variables["RALLYPOINT_CORS"] == "none" and variables["RALLYPOINT_AUTO_COMPACTION_RETENTION"] == "1h"
+    assert "RALLYPOINT_CORS" not in variables and variables["RALLYPOINT_AUTO_COMPACTION_RETENTION"] == "1h"
     command = [binary, "--check-config", *pod_of(render(values))["containers"][0].get("args", [])]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "environment variable" not in done.stdout + done.stderr, done.stdout + done.stderr
@@ -111,14 +131,12 @@ def test_values_keep_their_meaning_however_they_are_typed(tmp_path: Path) -> Non
         replicas: 5
         image: {tag: 20261224}
         options: {quota-backend-bytes: 8589934592, --data-dir: /var/lib/rallypoint/old, client-cert-auth: false}
-        restore: {existingClaim: old, bumpRevision: 1000000000}
         autoCompactionRetention: 0
         webOrigins: ["https://a.example/", "http://b.example:8080"]
         podSecurityContext: {runAsUser: null, fsGroup: 1000680000}
         nodeSelector: {dedicated: true}""")
     objects = render("", "--values", str(tmp_path / "values.yaml"))
     assert {
-        "RALLYPOINT_RESTORE_BUMP_REVISION": "1000000000",
         "RALLYPOINT_AUTO_COMPACTION_RETENTION": "0",
         "RALLYPOINT_DATA_DIR": "/var/lib/rallypoint/old",  # `recover` in the pod does not get the arguments.
         "RALLYPOINT_QUOTA_BACKEND_BYTES": "8589934592",
@@ -159,7 +177,7 @@ def test_a_claim_for_both_backups_and_the_restore_is_one_volume() -> None:
 
 
 def test_the_recipe_for_a_bucket_mounts_one_claim_and_can_name_an_identity() -> None:
-    values = read_block("docs/operations/helm.md", "Keep backups off the site").split("$IMAGE,")[1].strip()
+    values = read_block("docs/operations/helm.md", "Keep backups off the site").split("--set ")[1].strip()
     objects, plain = render(f"{values},serviceAccountName=writer"), render()
     pod = pod_of(objects)
     assert {"name": "backups", "persistentVolumeClaim": {"claimName": "bucket"}} in pod["volumes"]
@@ -260,13 +278,12 @@ def test_a_parent_chart_can_leave_the_ids_to_openshift(tmp_path: Path) -> None:
     assert security_context(True) | ids == security_context(False)
 
 
-def test_with_anonymous_metrics_prometheus_needs_no_user() -> None:
-    values = f"{SECURED},serviceMonitor.enabled=true,anonymousMetrics=true"
+def test_prometheus_needs_no_user() -> None:
+    values = f"{SECURED},serviceMonitor.enabled=true"
     objects = render(values)
-    assert variables_of(objects)["RALLYPOINT_ANONYMOUS_METRICS"] == "true"
-    assert "RALLYPOINT_ANONYMOUS_METRICS" not in variables_of(render())
+    assert render(f"{values},anonymousMetrics=true") == objects, "an upgrade may reuse that value"
     [endpoint] = objects["ServiceMonitor", "rp-rallypoint"]["spec"]["endpoints"]
-    assert endpoint["port"] == "metrics" and "basicAuth" not in endpoint
+    assert "basicAuth" not in endpoint
     # With a password, it also gets the series of jobs.
     [endpoint] = render(f"{values},auth.metricsPasswordKey=m")["ServiceMonitor", "rp-rallypoint"]["spec"]["endpoints"]
     assert endpoint["port"] == "client" and "basicAuth" in endpoint

@@ -30,6 +30,9 @@ def test_image_has_only_the_binary_and_links_to_it(needs_namespaces: None, image
 def test_image_alone_serves_other_hosts_and_keeps_its_data(image: Path, network: Network, tmp_path: Path) -> None:
     loaded = Image(f"oci-archive:{image}", tmp_path / "image")
     member = loaded.run(network, 1, "data")
+    assert member.wait() == 1
+    assert "RALLYPOINT_ROOT_PASSWORD, or set ALLOW_NONE_AUTHENTICATION=yes" in member.log.read_text()
+    member = loaded.run(network, 1, "data", variables=["ALLOW_NONE_AUTHENTICATION=yes"])
     member.await_success("rallypoint", "endpoint", "health")
     put = ["nsenter", f"--net={network.switch.path}", "curl", "-sf", "--noproxy", "*", "-XPUT", "-dvalue=1"]
     output(*put, "http://10.0.0.1:2379/v2/keys/own")
@@ -61,8 +64,9 @@ def test_etcd_tag_keeps_its_data_without_a_user_line_or_capabilities(
     etcd_image: Path, network: Network, tmp_path: Path, volume: str
 ) -> None:
     project = Project(Image(f"oci-archive:{etcd_image}", tmp_path / "image"), network, tmp_path)
-    for command, answer in (("put key value", "OK\n"), ("get key", "key\nvalue\n")):
-        member = project.up({"volumes": [volume]})
+    # Only the first start needs the word for an open cluster.
+    for command, answer, is_open in (("put key value", "OK\n", "yes"), ("get key", "key\nvalue\n", "")):
+        member = project.up({"volumes": [volume], "environment": {"ALLOW_NONE_AUTHENTICATION": is_open}})
         member.await_success("etcdctl", "endpoint", "health")
         assert member.run("etcdctl", *command.split()) == answer
         assert member.stop() == 0

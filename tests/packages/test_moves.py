@@ -209,8 +209,8 @@ def test_no_empty_store_is_served_beside_etcds_data(
         (MILVUS, ['user: "0"', "fsGroup", "`chown -R 65532` on what is mounted at /etcd"]),
         ({"command": "etcd --data-dir=/own-place"}, ["/own-place is in no volume", 'user: "0"']),
         ({"command": "etcd --data-dir=/etcd", "read_only": True}, ["mount a writable volume at /etcd"]),
-        ({"environment": {"ALLOW_NONE_AUTHENTICATION": "no"}}, ["set ETCD_ROOT_PASSWORD"]),
-        (with_variables({}, ETCD_START_FROM_SNAPSHOT="yes", ETCD_INIT_SNAPSHOT_FILENAME="a"), ["/init-snapshot/a"]),
+        ({"environment": {"ALLOW_NONE_AUTHENTICATION": "no"}}, ["RALLYPOINT_ROOT_PASSWORD", "=yes"]),
+        (with_variables(DYNAMO, ETCD_START_FROM_SNAPSHOT="yes", ETCD_INIT_SNAPSHOT_FILENAME="a"), ["/init-snapshot/a"]),
         ({"command": "/opt/bitnami/scripts/etcd/snapshot.sh"}, ["can't run snapshot.sh"]),
     ],
 )

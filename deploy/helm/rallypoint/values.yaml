@@ -24,6 +24,10 @@ storage:
 resources:
   requests: {cpu: 200m, memory: 512Mi}
 
+# A new cluster needs either TLS together with users or client certificates, or this. With it, everybody who reaches the
+# members may read and change all data. A cluster that exists already needs neither.
+allowOpenCluster: false
+
 # TLS for clients and between members. Choose it at the install: an upgrade that turns it on or off is refused.
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. All members use this one certificate.
@@ -41,10 +45,10 @@ tls:
 auth:
   existingSecret: ""  # turns authentication on
   rootPasswordKey: root-password
-  metricsPasswordKey: ""  # if set, the key with the password of the user "metrics", for Prometheus
+  metricsPasswordKey: ""  # if set, the key with the password of the user "metrics", with which Prometheus also gets the series of jobs
 
-# What a pod must know to become a member. With TLS, the certificate proves that and this is not needed.
-# Without both, the chart uses a text that anybody can derive from the release's name. It only keeps releases apart.
+# What a pod must know to join a cluster that has users but no TLS. Only TLS keeps others from acting as a member.
+# An open cluster uses the release's name in its place, which only keeps releases apart.
 joinSecret:
   existingSecret: ""
   key: join-secret
@@ -63,7 +67,6 @@ backup:
 restore:
   existingClaim: ""  # turns it on
   file: ""  # a path in that volume; by default the newest scheduled backup
-  bumpRevision: 0  # such as 1000000000, if clients of the old cluster go on running
 
 # The history that is kept: a time such as 10m or 7d, a number of hours, or 0 for all.
 autoCompactionRetention: 1h
@@ -83,9 +86,6 @@ service:
 networkPolicy:
   enabled: true  # Only members reach the peer port. It needs a network plug-in that enforces policies.
   clientsFrom: []  # NetworkPolicy peers that may use the client and metrics ports; by default everybody
-
-# The metrics port serves the series of the member without a login. Those of jobs and quotas still need a user.
-anonymousMetrics: false
 
 # These need the Prometheus operator, and Grafana's sidecar for dashboards. Give them the labels by which yours selects.
 serviceMonitor:

@@ -12,6 +12,10 @@ namespace rallypoint::server {
 namespace {
 
 constexpr const char* kBitnamisConfigFile = "/opt/bitnami/etcd/conf/etcd.yaml";
+/// These two variables are no options, but Options::given keeps them under their own names.
+constexpr const char* kAllowsOpenCluster = "ALLOW_NONE_AUTHENTICATION";
+/// The chart judges its values itself, and sets this to a sentence that names them.
+constexpr const char* kRefusalOfChart = "RALLYPOINT_FOUNDING_REFUSAL";
 
 /// ETCD_CFG_X is the key x of Bitnami's configuration file, and ETCD_CFG_CLIENT_X that of its TLS section.
 std::string without_bitnamis_prefix(const std::string& entry) {
@@ -47,17 +51,32 @@ void add_image_defaults(OptionValues& values, OptionError& dropped) {
     dropped.set(
         "--advertise-client-urls: https needs --cert-file and --key-file. If a proxy ends TLS, set "
         "--listen-client-urls");
-  values.emplace("listen-client-urls", has_certificate ? "https://0.0.0.0:2379" : "http://0.0.0.0:2379");
-  values.emplace("cors", "none");
+  if (!values.contains("listen-client-urls")) {
+    values["listen-client-urls"] = has_certificate ? "https://0.0.0.0:2379" : "http://0.0.0.0:2379";
+    values[kAllowsOpenCluster] = "no";
+  }
   if (text_value(values, "auto-compaction-mode") != "revision")
     values.emplace("auto-compaction-retention", "1h");
 }
 
+Status check_may_found_cluster(const Options& options) {
+  if (std::string refusal = text_value(options.given, kRefusalOfChart); !refusal.empty())
+    return Status::failed_precondition(std::move(refusal));
+  const std::string allowed = text_value(options.given, kAllowsOpenCluster);
+  if (allowed.empty() || option_text::parse_bool(allowed).value_or(false)) return Status::ok();
+  if (options.requires_authentication() || !options.client_tls.settings.ca_file.empty()) return Status::ok();
+  return Status::failed_precondition(
+      "everybody who reaches a new cluster could read and change its data, so set a password in "
+      "RALLYPOINT_ROOT_PASSWORD, or set ALLOW_NONE_AUTHENTICATION=yes for an open cluster");
+}
+
 ImageOptions::ImageOptions(const std::vector<std::string>& environment, const OptionValues& flags,
                            bool has_image_defaults)
-    : is_in_image_(runs_in_image(environment)) {
+    : is_in_image_(runs_in_image(environment)),
+      refusal_of_chart_(value_of_variable(environment, kRefusalOfChart)) {
   for (const std::string& entry : environment) {
     if (entry.starts_with(std::string(kImageVariable) + "=")) continue;
+    if (entry.starts_with(std::string(kRefusalOfChart) + "=")) continue;
     const std::string known = is_in_image_ ? without_bitnamis_prefix(entry) : entry;
     has_bitnamis_settings_ = has_bitnamis_settings_ || known != entry;
     // The first of two entries wins.
@@ -97,6 +116,10 @@ void ImageOptions::add_unless_set(const std::string& name, const std::string& va
 }
 
 void ImageOptions::complete(OptionValues& values) const {
+  if (!refusal_of_chart_.empty()) values[kRefusalOfChart] = refusal_of_chart_;
+  if (const std::string allowed = value_of_variable(environment_, kAllowsOpenCluster);
+      !option_text::trim(allowed).empty() && (is_in_image_ || values.contains(kAllowsOpenCluster)))
+    values[kAllowsOpenCluster] = allowed;
   if (!is_in_image_) return;
   for (const auto& [option, text] : beside_file_) values[option] = text;
   const std::string given = values.contains("data-dir") ? values["data-dir"] : "";
@@ -108,7 +131,6 @@ void ImageOptions::complete(OptionValues& values) const {
 
 void ImageOptions::check(const Options& options, OptionFindings& findings) const {
   if (!is_in_image_) return;
-  check_authentication(options, findings);
   if (text_value(options.given, "config-file").empty() && may_have_bitnamis_config_file())
     findings.warnings.push_back(
         std::string(kBitnamisConfigFile) +
@@ -120,18 +142,6 @@ void ImageOptions::check(const Options& options, OptionFindings& findings) const
         *own +
         " holds data of Rallypoint, but etcd.yaml or the variables ETCD_CFG_* would begin a new store in " +
         options.data_dir + "; remove them, or set data-dir in them to the first directory");
-}
-
-void ImageOptions::check_authentication(const Options& options, OptionFindings& findings) const {
-  const std::string allowed = value_of_variable(environment_, "ALLOW_NONE_AUTHENTICATION");
-  if (option_text::parse_bool(allowed).value_or(true)) return;
-  if (options.requires_authentication() || options.client_tls.client_cert_auth) return;
-  const std::string text = "ALLOW_NONE_AUTHENTICATION is " + allowed + ", but root has no password";
-  // Its cluster may have enabled authentication with a command.
-  if (has_member_data(options.data_dir))
-    findings.warnings.push_back(text + " in a variable; check `rallypoint auth status`");
-  else
-    findings.dropped.set(text + "; set ETCD_ROOT_PASSWORD, or ALLOW_NONE_AUTHENTICATION=yes");
 }
 
 }  // namespace rallypoint::server

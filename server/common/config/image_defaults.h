@@ -1,5 +1,5 @@
 // The options of a member that runs in the container image, which also stands in for etcd's image and for
-// Bitnami's. The image sets RALLYPOINT_IN_IMAGE. Without that variable, ImageOptions changes nothing.
+// Bitnami's. The image sets RALLYPOINT_IN_IMAGE. Without that variable, ImageOptions changes no option.
 //
 // Bitnami's image has scripts that read variables of their own. ImageOptions translates the common ones.
 #pragma once
@@ -22,6 +22,11 @@ bool runs_in_image(const std::vector<std::string>& environment);
 /// Adds what --image-defaults sets where no flag or variable does.
 void add_image_defaults(OptionValues& values, OptionError& dropped);
 
+/// FailedPrecondition if the image or the Helm chart would let the network use a new cluster without a login,
+/// and nobody has asked for that. Call it only when an empty directory is about to begin a cluster. Nothing
+/// before that moment tells a new installation from a member that is added or has lost its volume.
+Status check_may_found_cluster(const Options& options);
+
 class ImageOptions {
  public:
   /// `flags` are the options of the command line. Bitnami's configuration file replaces them only together
@@ -31,16 +36,17 @@ class ImageOptions {
 
   /// The environment with the names of variables that read_variables() knows.
   [[nodiscard]] const std::vector<std::string>& environment() const { return environment_; }
-  /// Chooses the data directory (image_volumes.h). Call it after the configuration file was applied.
+  /// Chooses the data directory (image_volumes.h), and adds the texts that check_may_found_cluster() reads.
+  /// Call it after the configuration file was applied.
   void complete(OptionValues& values) const;
   /// Notes what the variables and the file ask for, but the member would not do.
   void check(const Options& options, OptionFindings& findings) const;
 
  private:
-  void check_authentication(const Options& options, OptionFindings& findings) const;
   void add_unless_set(const std::string& name, const std::string& value);
 
   const bool is_in_image_;
+  const std::string refusal_of_chart_;
   std::vector<std::string> environment_;
   bool uses_bitnamis_file_ = false;
   bool has_bitnamis_settings_ = false;  ///< variables ETCD_CFG_*

@@ -6,6 +6,7 @@
 #include <ctime>
 
 #include "server/common/config/cluster_options.h"
+#include "server/common/config/image_defaults.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/founding/enrollment.h"
 #include "server/lifecycle/migration/etcd_folder.h"
@@ -35,6 +36,7 @@ class StartDataCheck {
     if (const std::optional<pb::Identity>& file = *stored) return check_own_data(*file, *folder);
     RALLY_RETURN_IF_ERROR(check_ready_for_new_member(fs_, dir_, folder->use == Use::kOffered));
     RALLY_RETURN_IF_ERROR(check_no_failed_restore(fs_, dir_));
+    if (is_alone() && options_.initial_cluster_is_new) findings_.add(check_may_found_cluster(options_));
     if (folder->use == Use::kOffered) return check_offer(*folder);
     if (std::string advice = folder->advice_without_data(options_); !advice.empty())
       (is_alone() && options_.restore_from.empty() ? findings_.errors : findings_.warnings)

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "raft/base/reason.h"
+#include "server/common/config/image_defaults.h"
 #include "server/common/obs/logging.h"
 #include "server/common/system/checked_file.h"
 #include "server/coordination/cluster_info.h"
@@ -115,6 +116,12 @@ LifecycleVerdict WaitingState::enroll(Enrollment::Decision decision, Instant now
   using Kind = Enrollment::Decision::Kind;
   if (decision.kind == Kind::kRefuse)
     return LifecycleVerdict::failure(Status::failed_precondition(std::move(decision.text)));
+  // A directory that was restored or recovered goes on with a cluster that the operator has had before.
+  const bool begins_cluster = decision.kind == Kind::kRestore || decision.kind == Kind::kImport ||
+                              (decision.kind == Kind::kFound && !file_.has_restored());
+  if (Status status = begins_cluster ? check_may_found_cluster(context_.options) : Status::ok();
+      !status.is_ok())
+    return LifecycleVerdict::failure(std::move(status));
   if (decision.kind == Kind::kRestore)
     return context_.restart_after(
         [this, file = std::move(decision.text)] { return context_.tools.restore(file); });

@@ -93,7 +93,7 @@ RALLYPOINT_INSECURE_SKIP_TLS_VERIFY=1 RALLYPOINT_CORES=4
         ("ETCD_AUDIT_LOG_FILE=x ETCD_AUDIT_LOG=x", ""),
         ("", "ca-file:\ncors:\nallowed-cn: []\nbase: &b {audit-log: x}\n<<: *b\naudit-log:"),
         ("", "discovery-config: {auth: {password: x}, secure: {cacert: x}}"),
-        ("--image-defaults ETCD_AUTO_COMPACTION_MODE=revision", ""),
+        ("--image-defaults ETCD_AUTO_COMPACTION_MODE=revision ALLOW_NONE_AUTHENTICATION=yes", ""),
     ],
 )
 def test_what_loses_nothing_is_accepted(binary: str, tmp_path: Path, words: str, file: str) -> None:
@@ -232,7 +232,7 @@ def test_a_cluster_keeps_a_password_that_is_the_whole_first_line(
 
 
 def test_an_empty_security_variable_is_named(binary: str, tmp_path: Path) -> None:
-    code, said = check(binary, tmp_path, "--image-defaults ETCD_CERT_FILE= ETCD_KEY_FILE=", "")
+    code, said = check(binary, tmp_path, "--image-defaults ETCD_CERT_FILE= ETCD_KEY_FILE= ETCD_ROOT_PASSWORD=x", "")
     assert code == 0 and "ETCD_CERT_FILE is empty and is ignored" in said
 
 

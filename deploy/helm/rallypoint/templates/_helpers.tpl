@@ -62,6 +62,30 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end -}}
 
+{{/*
+Why no new cluster may be founded with these values, or nothing. Users count only with TLS, because whoever reaches a
+plain peer port can act as a member. The members apply this when they would found, so it never stops an existing cluster.
+*/}}
+{{- define "rallypoint.foundingRefusal" -}}
+{{- $hasLogin := or .Values.auth.existingSecret .Values.tls.requireClientCertificates -}}
+{{- if not (or .Values.allowOpenCluster (and $hasLogin (include "rallypoint.tlsSecret" .))) -}}
+everybody who reaches a new cluster could read and change its data, so set both tls.existingSecret and auth.existingSecret, or set allowOpenCluster=true for an open cluster
+{{- end -}}
+{{- end -}}
+
+{{/* An install that finds no volume of a member can fail before it creates anything. `helm template` gets no list at all. */}}
+{{- define "rallypoint.checkNewCluster" -}}
+{{- $refusal := include "rallypoint.foundingRefusal" . -}}
+{{- if and $refusal .Release.IsInstall -}}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" -}}
+{{- $isNew := not (empty $claims) -}}
+{{- range $claims.items -}}
+{{- if regexMatch (printf "^%s-%s-[0-4]$" $.Values.storage.claimPrefix (include "rallypoint.name" $)) .metadata.name }}{{ $isNew = false }}{{ end -}}
+{{- end -}}
+{{- if $isNew }}{{ fail $refusal }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The rules between values, which a schema could not explain. */}}
 {{- define "rallypoint.check" -}}
 {{- include "rallypoint.checkQuantities" . -}}
@@ -78,17 +102,16 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- else if and .tls.requireClientCertificates (not $tls) -}}
 {{- fail "tls.requireClientCertificates needs TLS; set tls.existingSecret or tls.certManager.issuerRef" -}}
 {{- else if and .auth.existingSecret (not $tls) (not .joinSecret.existingSecret) -}}
-{{- fail "with users but no TLS, anybody who reaches the peer port could join and read all data; set tls.existingSecret or joinSecret.existingSecret" -}}
+{{- fail "with users but no TLS, anybody who reaches the peer port could join and read all data; set tls.existingSecret, or joinSecret.existingSecret if the cluster exists without TLS" -}}
 {{- else if and .auth.metricsPasswordKey (not .auth.existingSecret) -}}
 {{- fail "auth.metricsPasswordKey names a key of auth.existingSecret, which is not set" -}}
-{{- else if and .auth.existingSecret .serviceMonitor.enabled (not .auth.metricsPasswordKey) (not .anonymousMetrics) -}}
-{{- fail "Prometheus needs a user; add a password for it to auth.existingSecret, and name its key in auth.metricsPasswordKey, or set anonymousMetrics=true" -}}
 {{- else if and .backup.existingClaim (not .backup.enabled) -}}
 {{- fail "backup.existingClaim is set, but nothing would be saved; set backup.enabled=true" -}}
-{{- else if and (or .restore.file .restore.bumpRevision) (not .restore.existingClaim) -}}
+{{- else if and .restore.file (not .restore.existingClaim) -}}
 {{- fail "a restore needs restore.existingClaim, the claim that has the backup" -}}
 {{- else if eq (include "rallypoint.service" $) (include "rallypoint.peerService" $) -}}
 {{- fail "the two Services have the same name; set service.name or service.peerName to another" -}}
 {{- end -}}
 {{- end -}}
+{{- include "rallypoint.checkNewCluster" . -}}
 {{- end -}}

@@ -21,7 +21,9 @@ join: {{ join "," $peers }}
 allow-join: true
 wanted-size-file: /etc/rallypoint/cluster/size
 auto-compaction-retention: {{ include "rallypoint.text" .Values.autoCompactionRetention | trim | quote }}
-cors: {{ join "," $origins | default "none" | quote }}
+{{- with $origins }}
+cors: {{ join "," . | quote }}
+{{- end }}
 {{- if .Values.joinSecret.existingSecret }}
 join-secret-file: /etc/rallypoint/join/secret
 {{- else if eq $scheme "http" }}
@@ -48,9 +50,6 @@ root-password-file: /etc/rallypoint/auth/root
 {{- if .Values.auth.metricsPasswordKey }}
 metrics-password-file: /etc/rallypoint/auth/metrics
 {{- end }}
-{{- if .Values.anonymousMetrics }}
-anonymous-metrics: true
-{{- end }}
 {{- if .Values.backup.enabled }}
 backup-dir: /backups
 backup-interval: {{ trim .Values.backup.interval | quote }}
@@ -59,9 +58,6 @@ backup-keep: {{ int64 .Values.backup.keep }}
 {{- if .Values.restore.existingClaim }}
 restore-from: {{ printf "/restore/%s" .Values.restore.file | clean | quote }}
 {{- end }}
-{{- with .Values.restore.bumpRevision }}
-restore-bump-revision: {{ int64 . | quote }}
-{{- end }}
 {{- end -}}
 
 {{- define "rallypoint.env" -}}
@@ -69,6 +65,9 @@ restore-bump-revision: {{ int64 . | quote }}
 {{- range $name, $value := .Values.options }}{{ $_ := set $options (trimPrefix "--" $name) $value }}{{ end -}}
 - name: POD_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
+{{- /* Each restart of the container reads this again, so a member that has refused needs no new pod. */}}
+- name: RALLYPOINT_FOUNDING_REFUSAL
+  valueFrom: {configMapKeyRef: {name: {{ include "rallypoint.configMap" . }}, key: founding-refusal, optional: true}}
 {{- range $name, $value := $options }}
 - {name: RALLYPOINT_{{ $name | upper | replace "-" "_" }}, value: {{ include "rallypoint.text" $value | quote }}}
 {{- end }}

@@ -1,4 +1,4 @@
-# The size is in a file and not in the pod template, so a change of it restarts no pod.
+# These are not in the pod template, so a change of them restarts no pod.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -8,3 +8,6 @@ metadata:
 data:
   size: {{ int .Values.replicas | quote }}
   release: {{ include "rallypoint.peerDomain" . }}
+  {{- with include "rallypoint.foundingRefusal" . }}
+  founding-refusal: {{ quote . }}
+  {{- end }}

@@ -25,7 +25,7 @@ spec:
         # A member keeps its series when its pod gets another address.
         - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
       {{- /* The client port protects the password. But the chart has no client certificate that it could give to Prometheus. */}}
-      {{- if and $tls (not .Values.tls.requireClientCertificates) (or .Values.auth.metricsPasswordKey (not .Values.anonymousMetrics)) }}
+      {{- if and $tls (not .Values.tls.requireClientCertificates) }}
       port: client
       scheme: https
       tlsConfig:

@@ -4,8 +4,8 @@
 {{- $backupClaim := .Values.backup.existingClaim | default (printf "backups-%s-0" $name) -}}
 {{- $sharesBackups := and .Values.backup.enabled (eq .Values.restore.existingClaim $backupClaim) -}}
 {{- $preStop := include "rallypoint.seconds" .Values.preStopSeconds | float64 | ceil | int -}}
-{{- /* Null values would remove the ids too, but they do not pass through a parent chart. */ -}}
-{{- $assignedIds := ternary (list "runAsUser" "runAsGroup" "fsGroup") list (not (not .Values.openshift)) -}}
+{{- /* The pods are looked at only once, so that the strategy and the Job always agree. */ -}}
+{{- $needsRollout := include "rallypoint.needsRollout" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,6 +16,12 @@ spec:
   replicas: {{ add .Values.replicas .Values.extraPods }}
   serviceName: {{ include "rallypoint.peerService" . }}
   podManagementPolicy: Parallel  # No member is ready before a majority runs.
+  {{- if $needsRollout }}
+  updateStrategy: {type: OnDelete, rollingUpdate: null}  # The Job of _rollout.tpl replaces the pods.
+  {{- else }}
+  # This is the default, but a server-side apply can later remove only fields that it has set.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
+  {{- end }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {{- include "rallypoint.selector" . | nindent 6 }}
@@ -34,27 +40,7 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add $preStop 30 }}
-      securityContext:
-        {{- range $key, $value := .Values.podSecurityContext }}
-        {{- if not (has $key $assignedIds) }}
-        {{ $key }}: {{ toJson $value }}
-        {{- end }}
-        {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ quote . }}
-      {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- include "rallypoint.texts" . | indent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      {{- include "rallypoint.podSettings" . | nindent 6 }}
       {{- with .Values.affinity }}
       affinity: {{- toYaml . | nindent 8 }}
       {{- else }}
@@ -80,11 +66,7 @@ spec:
       {{- end }}
       containers:
         - name: rallypoint
-          {{- with .Values.image }}
-          {{- $tag := include "rallypoint.text" .tag | default $.Chart.AppVersion }}
-          image: {{ printf "%s%s" .repository (ternary (print "@" .digest) (print ":" $tag) (not (empty .digest))) | quote }}
-          imagePullPolicy: {{ .pullPolicy }}
-          {{- end }}
+          {{- include "rallypoint.containerSettings" . | nindent 10 }}
           command: [/rallypoint]  # This drops the image's arguments.
           {{- with .Values.options }}
           # These are variables too, but only a misspelled argument stops the member.
@@ -118,11 +100,6 @@ spec:
             preStop:
               sleep: {seconds: {{ $preStop }}}
           resources: {{- include "rallypoint.resources" . | nindent 12 }}
-          terminationMessagePolicy: FallbackToLogsOnError
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           # None has a subPath, because Kubernetes does not update such files.
           volumeMounts:
             - {name: {{ .Values.storage.claimPrefix }}, mountPath: /var/lib/rallypoint}
@@ -200,3 +177,7 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
     {{- end }}
+{{- if $needsRollout }}
+---
+{{ include "rallypoint.rollout" . }}
+{{- end }}
