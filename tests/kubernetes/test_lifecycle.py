@@ -146,7 +146,7 @@ def test_an_upgrade_stops_no_ready_member_while_one_is_down_and_can_repair_it(
     with kube.writing() as failures:
         # The new pod cannot start while this Secret is missing.
         values = "podAnnotations.restart=1,joinSecret.existingSecret=late"
-        done = kube.try_shell(f"helm upgrade rp $CHART --wait --timeout 10s --reset-then-reuse-values --set {values}")
+        done = kube.try_shell(f"helm upgrade rp $CHART --timeout 10s --reset-then-reuse-values --set {values}")
         assert done.returncode != 0
         log = "kubectl logs job/rp-rallypoint-rollout"
         poll("a waiting rollout", lambda: "waiting until rp-rallypoint-0" in kube.try_shell(log).stdout)
@@ -156,7 +156,7 @@ def test_an_upgrade_stops_no_ready_member_while_one_is_down_and_can_repair_it(
         poll("the rest of the upgrade", lambda: has_finished(1))
 
         break_first_member()
-        kube.upgrade("podAnnotations.restart=2")
+        kube.shell("helm upgrade rp $CHART --timeout 10m --reset-then-reuse-values --set podAnnotations.restart=2")
         assert has_finished(2)
     assert failures.client == []
     kube.upgrade("podAnnotations.restart=2")
@@ -172,7 +172,7 @@ def test_a_default_that_would_prevent_the_safe_order_is_named_with_its_remedy(ku
     done = kube.try_shell("helm upgrade rp $CHART --reset-then-reuse-values --set podAnnotations.restart=1")
     assert done.returncode != 0
     kube.shell(done.stderr.partition("repeat the upgrade: ")[2].splitlines()[0])
-    kube.upgrade("podAnnotations.restart=1")
+    kube.shell("helm upgrade rp $CHART --timeout 10m --reset-then-reuse-values --set podAnnotations.restart=1")
     kube.wait_for_members(3)
 
 

@@ -50,13 +50,13 @@ def test_only_the_founding_is_refused(make_cluster: MakeCluster, variables: dict
 
     cluster.environment = {}
     cluster.start()
-    first.put("key", "value")
+    first.put("/key", "value")
     for node in cluster.nodes:
         node.terminate()
     shutil.rmtree(first.data_dir)
     cluster.environment = variables
     cluster.start()
-    assert first.read("key").value == "value"
+    assert first.read("/key").value == "value"
 
 
 def test_a_backup_founds_no_open_cluster_either(make_cluster: MakeCluster, tmp_path: Path) -> None:
