@@ -128,7 +128,7 @@ add_custom_target(generated_headers)
 # Therefore the private names of a library must differ, also from those in its other files.
 # This code is on no hot path, and its batches are compiled with ${quick}.
 set(RALLY_COLD_SOURCES "^(client/cli|server/(common/config|clients/console|doctor|lifecycle/(directory|founding|migration|passwords|recovery|startup)))/"
-  "^server/[a-z]+/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|directory_owner|mounts|private_files|systemd))[.]cc$"
+  "^server/[a-z]+/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|mounts|private_files|systemd))[.]cc$"
   "^server/common/tls/(certificate_checks|certificate_directory|certs_command|issuer|member_tls|revocation_watcher)[.]cc$"
   "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")
 # These lie in the same folders, but run for each request, or for each row of a backup.

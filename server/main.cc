@@ -25,6 +25,7 @@
 #include "server/clients/console/files.h"
 #include "server/clients/console/report_page.h"
 #include "server/common/layer.h"
+#include "server/lifecycle/directory/directory_owner.h"
 #include "server/lifecycle/member/node.h"
 #include "server/lifecycle/member/room_wait.h"
 #include "server/lifecycle/member/shared_loop.h"
@@ -40,6 +41,7 @@
 #include "server/lifecycle/passwords/password_files.h"
 #include "server/lifecycle/recovery/marker_commands.h"
 #include "server/lifecycle/recovery/recover_command.h"
+#include "server/lifecycle/recovery/replacement.h"
 #include "server/lifecycle/recovery/restore_check.h"
 #include "server/lifecycle/recovery/restore_command.h"
 #include "server/lifecycle/recovery/retire_command.h"
@@ -269,6 +271,8 @@ int main(int argc, char** argv) {
   }
   if (parsed.only_checks) return run_config_check(options, parsed.warnings, std::cout);
   raise_descriptor_limit();
+  // A later change of the user would cancel the signal for the parent's end.
+  const Status owner = act_as_owner_of(directories_of_etcd(options), RootRights::kAll);
 
   // Signals are waited for below; every thread started from here on inherits the mask. A peer or client that hangs up
   // must not end the process.
@@ -291,6 +295,7 @@ int main(int argc, char** argv) {
   for (const std::string& warning : parsed.warnings) log_warning(warning);
 
   if (!volumes.is_ok()) return fail(volumes);
+  if (!owner.is_ok()) return fail(owner);
   const auto fail_to_read = [&](const Status& status) { return fail(is_in_image ? with_remedy_for_files(options, status) : status); };
   if (options.group_access) grant_group_access();
   const Result<MemberTls> tls = load_member_tls(options);
@@ -308,6 +313,7 @@ int main(int argc, char** argv) {
   storage::PosixFileSystem file_system;
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());
+  if (Status status = finish_replacement(options, file_system); !status.is_ok()) return fail(status);
   if (Status status = import_from_etcdutl(options, file_system, *tls); !status.is_ok()) return fail(status);
   if (Status status = may_have_cluster(options) ? Status::ok() : reserve_client_ports(options); !status.is_ok()) return fail(status);
   Supervisor supervisor(options, file_system, *tls, stop_signals, *join_secret);

@@ -171,7 +171,8 @@ class Adviser {
     const std::string start = has_silent ? ", and start the members that do not answer" : "";
     if (!restored.empty())
       return "To finish that restore, stop " + others +
-             ", move the data away, and restore the same file there. To give the restore up instead, move "
+             ", and restore the same file there, with --replace where there is data. That loses all writes "
+             "since the backup. To give the restore up instead, move "
              "the data directory of " +
              restored + " away" + start +
              ". Keep it, because its folder retired-N may have the latest writes";

@@ -220,6 +220,8 @@ inline constexpr ClusterVersion kShortV2History = ClusterVersion::k7;
 inline constexpr ClusterVersion kEtcdMarker = ClusterVersion::k7;
 /// The marker is a file, as start scripts for etcd expect. Release 0.4.0 takes that for a damaged database.
 inline constexpr ClusterVersion kMarkerFile = ClusterVersion::k8;
+/// The marker is a link to a file that nobody can read. Release 0.5.0 takes that for an overwritten marker.
+inline constexpr ClusterVersion kMarkerLink = ClusterVersion::k9;
 
 }  // namespace since
 

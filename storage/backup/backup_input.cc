@@ -228,6 +228,7 @@ Status BackupInput::unpack(int input, const std::vector<std::string>& folders) {
   struct stat file{};
   const bool can_be_opened_again = ::fstat(input, &file) == 0 && S_ISREG(file.st_mode) &&
                                    ::lseek(input, 0, SEEK_CUR) == 0 && ::access(path_.c_str(), R_OK) == 0;
+  if (is_marker_link(path_)) return Status::data_loss(refuse_marker(name_).message());
   Unpacker unpacker(input, name_);
   RALLY_RETURN_IF_ERROR(unpacker.begin());
   Result<std::string> piece = unpacker.next();

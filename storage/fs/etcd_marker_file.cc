@@ -1,18 +1,34 @@
 #include "storage/fs/etcd_marker_file.h"
 
+#include <filesystem>
+
 #include "storage/fs/posix_file_system.h"
 
 namespace rallypoint::storage {
 namespace {
 
-bool is_marker_file(FileSystem& fs, const std::string& path) {
+Result<std::string> read_marker_head(FileSystem& fs, const std::string& path) {
   const auto file = fs.open(path, FileSystem::Mode::kRead);
-  const Result<std::string> head =
-      file.is_ok() ? (*file)->read_at(0, kMarkerFirstLine.size()) : file.status();
-  return head.is_ok() && *head == kMarkerFirstLine;
+  return file.is_ok() ? (*file)->read_at(0, kMarkerFirstLine.size()) : file.status();
+}
+
+bool is_marker_file(FileSystem& fs, const std::string& path) {
+  // A text may replace the link, and the reverse, between two steps.
+  const bool was_link = is_marker_link(path);
+  const Result<std::string> head = read_marker_head(fs, path);
+  return was_link || (head.is_ok() ? *head == kMarkerFirstLine : is_marker_link(path));
 }
 
 }  // namespace
+
+bool has_marker_link_target(FileSystem& fs) {
+  return read_marker_head(fs, kMarkerLinkTarget).status().code() == Code::kInvalidArgument;
+}
+
+bool is_marker_link(const std::string& path) {
+  std::error_code ignored;
+  return std::filesystem::read_symlink(path, ignored) == kMarkerLinkTarget;
+}
 
 bool is_marker_directory(FileSystem& fs, const std::string& member) {
   return fs.list(member + "/snap/db").is_ok();

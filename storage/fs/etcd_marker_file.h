@@ -21,10 +21,17 @@ inline constexpr std::string_view kMarkerText =
     "To go back to etcd, restore that backup with etcd's etcdutl.\n";
 /// It identifies the file, so it never changes.
 inline constexpr std::string_view kMarkerFirstLine = kMarkerText.substr(0, kMarkerText.find('\n'));
+/// Linux shows this as a regular file of 4096 bytes, but nobody can read or write it, because the loopback
+/// device has no speed. Root can read each file of an ordinary file system, whatever its mode is.
+inline constexpr const char* kMarkerLinkTarget = "/sys/class/net/lo/speed";
 
+/// True if this machine has that file, and it behaves so. A sandbox may lack it.
+bool has_marker_link_target(FileSystem& fs);
+/// True if `path` is a symbolic link to that file, which is the form of cluster version 9.
+bool is_marker_link(const std::string& path);
 /// True if snap/db in the folder is a directory, which is the form of cluster version 7.
 bool is_marker_directory(FileSystem& fs, const std::string& member);
-/// True if snap/db in the folder is a marker of either form.
+/// True if snap/db in the folder is a marker of any form.
 bool is_etcd_marker(FileSystem& fs, const std::string& member);
 /// The same on the real file system.
 bool is_etcd_marker(const std::string& member);

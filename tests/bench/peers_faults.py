@@ -156,7 +156,8 @@ def damage_file(server: Server, place: int) -> str | None:
             request(victim.client_port, "POST", "/v3/maintenance/defragment")
         victim.terminate(30)
         folder = victim.data_dir if server.members > 1 else server.cluster.base
-        files = [path for path in sorted(folder.rglob("*")) if path.is_file() and value in path.read_bytes()]
+        files = [path for path in sorted(folder.rglob("*")) if path.is_file() and not path.is_symlink()]
+        files = [path for path in files if value in path.read_bytes()]
         if place >= len(files):
             return None
         files[place].write_bytes(files[place].read_bytes().replace(value, bytes([value[0] ^ 1]) + value[1:]))

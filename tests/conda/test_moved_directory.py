@@ -135,7 +135,7 @@ def summary_of(node: Node) -> dict[str, Any]:
 
 def answers_from_copy(make_cluster: MakeCluster, original: Node, binary: str) -> dict[str, Any]:
     cluster = make_cluster(1, start=False)
-    shutil.copytree(original.data_dir, cluster.nodes[0].data_dir)
+    shutil.copytree(original.data_dir, cluster.nodes[0].data_dir, symlinks=True)
     node = start_as(cluster.nodes[0], binary).wait_healthy()
     answers = content.ask(node)
     node.kill()

@@ -92,7 +92,9 @@ def outputs(client: str, binary: str, form: str, original: str) -> Iterator[tupl
     """Yields each command with its exit code and output."""
     with (
         tempfile.TemporaryDirectory() as work,
-        foreign.Servers(binary, ("n1",), 22379, directory=shutil.copytree(original, f"{work}/copy")) as member,
+        foreign.Servers(
+            binary, ("n1",), 22379, directory=shutil.copytree(original, f"{work}/copy", symlinks=True)
+        ) as member,
     ):
         ids: dict[str, str] = {}
         endpoints = f"--endpoints={member.endpoints}"
@@ -117,7 +119,7 @@ def main() -> int:
     with foreign.Servers(binary, ("n1",), 22379) as first:
         first.processes[0].terminate()
         first.processes[0].wait()
-        shutil.copytree(first.base, original.name, dirs_exist_ok=True)
+        shutil.copytree(first.base, original.name, dirs_exist_ok=True, symlinks=True)
     for form in FORMATS:
         theirs = list(outputs(etcdctl, binary, form, original.name))
         for (command, expected), (_, found) in zip(

@@ -59,7 +59,9 @@ class Life:
         """Leaves out the spare file, so that the start allocates one."""
         for member in [self.member, *self.peers]:
             member.disk.is_watched = member is self.member
-            shutil.copytree(prepared / member.name, member.disk.directory, ignore=shutil.ignore_patterns(".spare"))
+            shutil.copytree(
+                prepared / member.name, member.disk.directory, ignore=shutil.ignore_patterns(".spare"), symlinks=True
+            )
         writes = json.loads((prepared / "writes.json").read_text())
         self.held, self.member.acknowledged = writes[self.member.name], dict(writes["a"])
 

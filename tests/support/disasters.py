@@ -25,14 +25,14 @@ def wipe(*nodes: Node) -> None:
 def copy_of(node: Node) -> pathlib.Path:
     """Restarts the member."""
     node.terminate()
-    copy = shutil.copytree(node.data_dir, node.data_dir.with_suffix(".copy"))
+    copy = shutil.copytree(node.data_dir, node.data_dir.with_suffix(".copy"), symlinks=True)
     node.start().wait_healthy()
     return pathlib.Path(copy)
 
 
 def roll_back(node: Node, copy: pathlib.Path) -> None:
     wipe(node)
-    shutil.copytree(copy, node.data_dir)
+    shutil.copytree(copy, node.data_dir, symlinks=True)
 
 
 def save(node: Node, value: str) -> str:

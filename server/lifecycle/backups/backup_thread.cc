@@ -28,22 +28,6 @@ std::optional<BackupSchedule::Turn> backup_turn_in(const ClusterView& view) {
                               view.members.size()};
 }
 
-void warn_of_earlier_backups(storage::FileSystem& fs, const std::string& directory, uint64_t cluster_id) {
-  const auto texts = fs.list(directory);
-  if (!texts.is_ok()) return;
-  // The names begin with the time.
-  const auto newest = std::find_if(texts->rbegin(), texts->rend(), [&](const std::string& text) {
-    const auto name = BackupName::parse(text);
-    return name && name->writer == 0 && name->cluster_id != cluster_id;
-  });
-  if (newest == texts->rend()) return;
-  log_warning(
-      "this member has founded an empty cluster, but --backup-dir has backups of an earlier one; to go on "
-      "with their data, stop all members, "
-      "move their data directories away, and start them with --restore-from and this file",
-      {{"file", directory + "/" + *newest}});
-}
-
 }  // namespace
 
 void BackupThread::start() {
@@ -87,7 +71,6 @@ void BackupThread::run() {
   ClusterView view = backend_.cluster_view();
   for (; view.cluster_id == 0 || view.member_id == 0; view = backend_.cluster_view())
     if (!sleep_until(clock_.monotonic() + kFoundingPause)) return;
-  if (founds_empty_) warn_of_earlier_backups(fs_, options_.backup_dir, view.cluster_id);
 
   // Nobody waits for this backup, so it is paced as if clients were always active.
   std::atomic<uint64_t> steps = 0;

@@ -23,15 +23,10 @@ namespace rallypoint::server {
 
 class BackupThread final : public ReplySink {
  public:
-  /// All arguments must outlive it. `founds_empty`: this node begins a cluster without data.
+  /// All arguments must outlive it.
   BackupThread(const Options& options, storage::FileSystem& fs, Backend& backend, const Clock& clock,
-               storage::BackupCheck check, bool founds_empty)
-      : options_(options),
-        fs_(fs),
-        backend_(backend),
-        clock_(clock),
-        check_(check),
-        founds_empty_(founds_empty) {}
+               storage::BackupCheck check)
+      : options_(options), fs_(fs), backend_(backend), clock_(clock), check_(check) {}
   ~BackupThread() override { stop(); }
 
   /// Does nothing without --backup-dir.
@@ -57,7 +52,6 @@ class BackupThread final : public ReplySink {
   Backend& backend_;
   const Clock& clock_;
   const storage::BackupCheck check_;
-  const bool founds_empty_;
   uint64_t token_ = 0;
   std::atomic<bool> is_stopping_ = false;
   mutable std::mutex mutex_;

@@ -9,6 +9,7 @@
 //   <data-dir>/member/, etcd-*          see server/lifecycle/migration/etcd_layout.h
 //   <data-dir>/crashes, last-crash      see server/lifecycle/directory/crash_notes.h
 //   <data-dir>/DIVERGED, diverged-<n>/, retired-<n>/  see server/lifecycle/directory/quarantine.h
+//   <data-dir>/restored-data/           see server/lifecycle/recovery/replacement.h
 #pragma once
 
 #include <memory>

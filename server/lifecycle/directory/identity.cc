@@ -24,18 +24,6 @@ constexpr uint32_t kMemberIdentityVersion = 1;
 /// Older releases refuse it, because they would take the directory for a member's.
 constexpr uint32_t kUnfinishedIdentityVersion = 2;
 
-/// True for the entries that a member makes in its data directory, also while they are unfinished.
-bool is_members_file(std::string_view name) {
-  constexpr std::string_view kNames[] = {
-      "wal",        "state",    "fixtures",          "waiting-member", "restore",       "way-back",
-      "LOCK",       "DIVERGED", "new-root-password", kIdentityFile,    kFirstStartFile, kStoppedFile,
-      kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile,     kRefusalFile};
-  if (name.ends_with(".part") || name.ends_with(".new")) name = name.substr(0, name.rfind('.'));
-  return name.starts_with("diverged-") || name.starts_with("retired-") || name == kEtcdImportFile ||
-         name == kEtcdMarkerFile || name == kMarkerFormFile || name == kLastRestoreFile ||
-         std::ranges::count(kNames, name) != 0;
-}
-
 /// The file is overwritten in place, so the rest of a longer one may follow the message.
 struct PeersFileHead {
   uint32_t crc = 0;
@@ -44,6 +32,17 @@ struct PeersFileHead {
 constexpr size_t kPeersFileBytesMax = 1 << 20;
 
 }  // namespace
+
+bool is_members_file(std::string_view name) {
+  constexpr std::string_view kNames[] = {
+      "wal",        "state",    "fixtures",          "waiting-member", "restore",       "way-back",
+      "LOCK",       "DIVERGED", "new-root-password", kIdentityFile,    kFirstStartFile, kStoppedFile,
+      kRecoverFile, kPeersFile, kLastCrashFile,      kLeftOutFile,     kRefusalFile,    kReplacementFolder};
+  if (name.ends_with(".part") || name.ends_with(".new")) name = name.substr(0, name.rfind('.'));
+  return name.starts_with("diverged-") || name.starts_with("retired-") || name == kEtcdImportFile ||
+         name == kEtcdMarkerFile || name == kMarkerFormFile || name == kLastRestoreFile ||
+         std::ranges::count(kNames, name) != 0;
+}
 
 Identity identity_of(const pb::Identity& file) {
   return {file.cluster_id(), NodeId(file.member_id()), DirectoryId(file.directory_id()), file.name()};
@@ -104,7 +103,7 @@ std::optional<pb::ClusterAnswer> read_peers_file(storage::FileSystem& fs, const 
 Result<std::unique_ptr<DirectoryLock>> DirectoryLock::acquire(const std::string& directory,
                                                               const std::string& advice) {
   const std::string path = directory + "/LOCK";
-  const int fd = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_modes::for_file());
+  const int fd = ::open(path.c_str(), O_RDWR | O_CREAT | O_NOFOLLOW | O_CLOEXEC, file_modes::for_file());
   if (fd < 0)
     return Status::failed_precondition("can't open " + path + ": " + std::strerror(errno) +
                                        "; check the rights of --data-dir, and the owner of that file");

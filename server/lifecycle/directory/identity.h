@@ -5,6 +5,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "raft/base/status.h"
@@ -34,6 +35,11 @@ inline constexpr const char* kEtcdMarkerFile = "etcd-marker";
 inline constexpr const char* kMarkerFormFile = "etcd-marker-form";
 /// Where the last restore in place of the marker has put the former data.
 inline constexpr const char* kLastRestoreFile = "last-restore";
+/// A restore that is about to replace the member's data (server/lifecycle/recovery/replacement.h).
+inline constexpr const char* kReplacementFolder = "restored-data";
+
+/// True for the entries that a member makes in its data directory, also while they are unfinished.
+bool is_members_file(std::string_view name);
 
 struct Identity {
   uint64_t cluster_id = 0;

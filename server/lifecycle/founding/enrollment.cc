@@ -170,7 +170,7 @@ const pb::ClusterInfo::Member* Enrollment::find_self(const pb::ClusterInfo& info
 }
 
 bool Enrollment::may_found_empty() const {
-  return may_found_anew() && options_.restore_from.empty();
+  return may_found_anew() && options_.restore_from.empty() && evidence_.empty();
 }
 
 bool Enrollment::may_found_anew() const {
@@ -265,9 +265,10 @@ Decision Enrollment::decide(const Survey& survey, Instant now) {
     return Decision::wait(inputs_.hold->advice(survey));
   if (std::optional<Decision> followed = follow_founder(survey)) return std::move(*followed);
   if (inputs_.etcd && is_founder() && agrees_to_import()) return found(survey, now);
-  if (std::optional<Decision> waiting = wait_for_import(survey, now)) return std::move(*waiting);
+  if (std::optional<Decision> waiting = wait_for_import(survey)) return std::move(*waiting);
   const pb::ClusterAnswer::Plan* const chooser = chosen_by(survey);
-  if (chooser != nullptr && may_found_anew()) return {Decision::Kind::kRestore, chooser->chosen_file()};
+  if (chooser != nullptr && may_found_anew() && evidence_.empty())
+    return {Decision::Kind::kRestore, chooser->chosen_file()};
   if (inputs_.restored || (is_founder() && may_found_anew())) return found(survey, now);
   return wait_for_cluster(survey, now);
 }

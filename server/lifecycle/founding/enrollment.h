@@ -22,6 +22,9 @@
 // as above.
 // --initial-cluster-state does not count, because etcd's users change it after the first start.
 //
+// Nor is an empty cluster founded if a founder has evidence of data (server/lifecycle/recovery/evidence.h).
+// That founder takes part like one whose --restore-from names a missing file.
+//
 // The members of a cluster that has grown have different lists in --initial-cluster. So the list in the data,
 // etcd's or that of a restore, replaces a list that cannot work. Members of etcd that are no founders may
 // join for a while.
@@ -96,6 +99,8 @@ class Enrollment {
   void set_wanted_size(unsigned size) { wanted_ = size; }
   /// What --restore-from stands for.
   void set_offers(std::vector<pb::BackupOffer> offers) { offers_ = std::move(offers); }
+  /// What evidence_of_data() has returned.
+  void set_evidence(std::string evidence) { evidence_ = std::move(evidence); }
   /// For a restored directory: founders that are silent become learners. It fails unless it waits for such.
   Status go_on_alone();
   /// A member of some cluster has dialled this process, and can be asked at this URL.
@@ -176,7 +181,7 @@ class Enrollment {
   [[nodiscard]] bool follows_import(const pb::ClusterAnswer& founder) const;
   [[nodiscard]] Decision choose_importer(const Survey& survey, const List& founders, Instant now) const;
   /// Nothing unless data of etcd keeps this process from founding.
-  [[nodiscard]] std::optional<Decision> wait_for_import(const Survey& survey, Instant now) const;
+  [[nodiscard]] std::optional<Decision> wait_for_import(const Survey& survey) const;
 
   /// The members that the data names. It is empty unless that has this process at its present URL.
   struct RecordedList {
@@ -198,6 +203,7 @@ class Enrollment {
   std::string token_;
   unsigned wanted_ = 0;
   std::vector<pb::BackupOffer> offers_;
+  std::string evidence_;
   std::string reached_self_at_;
   pb::ClusterInfo known_;  ///< the cluster that was seen last
   /// A member of that cluster does not say that it is gone, so it may still exist.

@@ -199,7 +199,8 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
     answered_at_[list[i].peer_urls(0)] = now;
     if (answer->stage() != ClusterAnswer::WAITING && inputs_.restored)
       return wait_because(describe(list[i]) + " is a member of cluster " + id_text(answer->cluster_id()) +
-                              "; stop it and restore the same file there, or move " + options_.data_dir +
+                              "; stop it and restore the same file there, which loses all writes since the " +
+                              "backup, or move " + options_.data_dir +
                               " away to join that cluster. All founders need the same --initial-cluster",
                           Reason::kRestoreConflict);
     if (const std::string objection = objection_of(list[i], *answer, list); !objection.empty())
@@ -266,7 +267,9 @@ std::optional<Decision> Enrollment::choose_data(const Survey& survey, const Agre
     choice_.reset();
   if (choice_)
     return wait_because(choice_->name +
-                        " restores a backup. If that member is gone for good, restart this one");
+                        (choice_->file.empty() ? " is meant to have the data to begin with, as its log says"
+                                               : " restores a backup") +
+                        ". If that member is gone for good, restart this one");
   return choose_restorer(waiting, agreed);
 }
 
@@ -274,7 +277,8 @@ std::optional<Decision> Enrollment::choose_data(const Survey& survey, const Agre
 Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agreed) {
   const auto choose = [&](const ClusterAnswer& answer, const std::string& file) {
     const std::string& name = answer.self().name();
-    if (agreed.begin()->first != self_.name()) return wait_because(name + " has the data to begin with");
+    if (agreed.begin()->first != self_.name())
+      return wait_because(name + " is meant to have the data to begin with, as its log says");
     if (answer.process() == inputs_.process) return Decision{Decision::Kind::kRestore, file};
     choice_ = {answer.process(), name, file};
     return wait_because(name + " restores a backup");
@@ -293,6 +297,12 @@ Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agree
     return choose(**first, (*first)->plan().offers(0).file());
 
   const Result<OfferedBackup> best = choose_backup(waiting);
+  if (!evidence_.empty() && best.status().code() == Code::kNotFound) {
+    // Members with data may still call a process that has a peer URL of its own.
+    const bool is_alone =
+        listed_.size() == 1 && self_.peer_urls(0) == kDefaultPeerUrl && !options_.allow_join;
+    return is_alone ? Decision::refuse(evidence_) : wait_because(evidence_);
+  }
   if (waiting.size() < wanted_) {
     const std::string cause =
         "only " + std::to_string(waiting.size()) + " of the " + std::to_string(wanted_) +

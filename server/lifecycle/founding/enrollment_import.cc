@@ -165,7 +165,7 @@ Enrollment::Decision Enrollment::choose_importer(const Survey& survey, const Lis
   return decision;
 }
 
-std::optional<Enrollment::Decision> Enrollment::wait_for_import(const Survey& survey, Instant now) const {
+std::optional<Enrollment::Decision> Enrollment::wait_for_import(const Survey& survey) const {
   if (!agrees_to_import()) return std::nullopt;
   if (inputs_.etcd)
     return Decision::wait(
@@ -176,10 +176,6 @@ std::optional<Enrollment::Decision> Enrollment::wait_for_import(const Survey& su
     if (one.answer.plan().has_etcd())
       return await_founders(" until the data of etcd at " + one.answer.self().name() +
                             " is imported; the /readyz of that member says why it waits");
-  // The first member of a cluster that has grown names no peer, and may have an empty volume.
-  if (options_.import_etcd_data && listed_.size() == 1 && self_.peer_urls(0) != kDefaultPeerUrl &&
-      waited(now) < kWaitForCallers)
-    return await_founders(" a moment for members that have data of etcd");
   return std::nullopt;
 }
 

@@ -96,8 +96,7 @@ Node::Node(const Options& options, storage::FileSystem& file_system, Bootstrappe
   const Identity& identity = bootstrapped.identity;
   memory = std::make_shared<MemoryPools>(MemoryPlan{options.memory_bytes});
   warn_of_little_memory(memory->plan, *bootstrapped.machine, static_cast<int64_t>(options.quota_backend_bytes));
-  const bool founds_empty = bootstrapped.fresh && !bootstrapped.machine->applied().membership.voters.empty();
-  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_, check_restorable, founds_empty);
+  backups_ = std::make_unique<BackupThread>(options_, file_system, *this, clock_, check_restorable);
 
   TransportOptions transport;
   transport.cluster_id = cluster_id_;

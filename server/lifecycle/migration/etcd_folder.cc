@@ -64,8 +64,8 @@ Status wrong_data_dir(const std::string& data_dir, const std::string& other) {
                                      ". To begin without it, remove --import-etcd-data");
 }
 
-/// --import-etcd-data may stay in the file of a service that begins anew, so it need not find data. But if
-/// etcd's data is close by, --data-dir or --name is more likely wrong.
+/// A member without etcd's data may join others. But if that data is close by, --data-dir or --name is more
+/// likely wrong.
 Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs) {
   const std::filesystem::path own = normal_data_dir(options);
   std::vector<std::string> folders = {options.data_dir};

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <filesystem>
 #include <string_view>
 
 #include "server/common/config/embedded.h"
@@ -48,6 +49,12 @@ Status write_marker_text(storage::FileSystem& fs, const std::string& path) {
   return (*file)->sync();
 }
 
+bool make_marker_link(const std::string& path) {
+  std::error_code error;
+  std::filesystem::create_symlink(storage::kMarkerLinkTarget, path, error);
+  return !error;
+}
+
 /// Gives `draft` the name `target`, and what had that name the name `former`, which must be free. Something
 /// has the name `target` at all times, unless the file system cannot exchange names.
 Status put_in_place(storage::FileSystem& fs, const std::string& draft, const std::string& target,
@@ -67,7 +74,7 @@ Status put_in_place(storage::FileSystem& fs, const std::string& draft, const std
 }
 
 Status remove_if_present(storage::FileSystem& fs, const std::string& path) {
-  return is_known_to_exist(fs, path) ? fs.remove_all(path) : Status::ok();
+  return is_known_to_exist(fs, path) || storage::is_marker_link(path) ? fs.remove_all(path) : Status::ok();
 }
 
 /// Only the marker has that file, so another database beside it was copied there.
@@ -160,7 +167,7 @@ bool EtcdMarker::has_stood_at(const std::string& member) const {
 
 void EtcdMarker::plan(bool has_older_peer, bool allows_file) {
   if (!is_enabled()) return;
-  Status status = choose_form(allows_file);
+  Status status = choose_form(allows_file ? Form::kText : Form::kDirectory);
   if (status.is_ok() && stage() != Stage::kStands)
     status = record(has_older_peer ? Stage::kDeferred : Stage::kDue);
   warn_if_unmarked(status);
@@ -173,7 +180,7 @@ bool EtcdMarker::was_deleted() const {
 
 void EtcdMarker::maintain() {
   // Release 0.4.0 does not know the record, so it leaves it behind when it restores an older backup.
-  if (storage::is_marker_directory(fs_, options_.data_dir + "/member")) (void)record_form(/*is_file=*/false);
+  if (storage::is_marker_directory(fs_, options_.data_dir + "/member")) (void)record_form(Form::kDirectory);
   if (is_enabled() && was_deleted())
     log_warning(
         "the folder member/ was deleted, but it is only the marker that stops etcd, so that has neither "
@@ -184,19 +191,21 @@ void EtcdMarker::maintain() {
 
 bool EtcdMarker::follow_cluster(ClusterVersion version, bool expects_older_release) {
   if (version >= since::kEtcdMarker) {
-    const bool is_file = version >= since::kMarkerFile || (wants_file() && !expects_older_release);
-    const Status chosen = choose_form(is_file);
+    const bool is_file =
+        version >= since::kMarkerFile || (wanted_form() != Form::kDirectory && !expects_older_release);
+    const Form form = version >= since::kMarkerLink ? Form::kLink : is_file ? Form::kText : Form::kDirectory;
+    const Status chosen = choose_form(form);
     if (!chosen.is_ok())
       log_warning(is_file && options_.compat != Compat::k0_4
-                      ? "member/snap/db can't be made a file, so a start script for etcd may take this "
-                        "member for empty; remove the cause"
+                      ? "member/snap/db can't be given its form, so a start script for etcd may take this "
+                        "member for empty, or an older release may refuse it; remove the cause"
                       : "member/snap/db can't be made a directory; before release 0.4.0 starts here, "
                         "remove the cause, or move the folder member/ away",
                   {{"error", chosen}});
     return (!is_enabled() || stage() != Stage::kDeferred || warn_if_unmarked(mark())) && chosen.is_ok();
   }
   Status status = stage() == Stage::kNone ? Status::ok() : unmark(Stage::kDeferred);
-  if (status.is_ok()) status = choose_form(/*is_file=*/false);
+  if (status.is_ok()) status = choose_form(Form::kDirectory);
   if (!status.is_ok())
     log_warning(
         "the marker can't be removed; before an older release starts here, move the folder member/ away",
@@ -204,19 +213,23 @@ bool EtcdMarker::follow_cluster(ClusterVersion version, bool expects_older_relea
   return status.is_ok();
 }
 
-bool EtcdMarker::wants_file() const {
-  return options_.compat != Compat::k0_4 && is_known_to_exist(fs_, options_.data_dir + "/" + kMarkerFormFile);
+EtcdMarker::Form EtcdMarker::wanted_form() const {
+  if (options_.compat == Compat::k0_4 || !is_known_to_exist(fs_, options_.data_dir + "/" + kMarkerFormFile))
+    return Form::kDirectory;
+  const Result<std::string> name = read_checked_file(fs_, options_.data_dir, kMarkerFormFile);
+  return name.is_ok() && *name == "link" ? Form::kLink : Form::kText;
 }
 
-Status EtcdMarker::record_form(bool is_file) {
-  if (!is_file || options_.compat == Compat::k0_4)
+Status EtcdMarker::record_form(Form form) {
+  if (form == Form::kDirectory || options_.compat == Compat::k0_4)
     return remove_if_present(fs_, options_.data_dir + "/" + kMarkerFormFile);
-  return wants_file() ? Status::ok() : write_checked_file(fs_, options_.data_dir, kMarkerFormFile, "file");
+  if (form == wanted_form()) return Status::ok();
+  return write_checked_file(fs_, options_.data_dir, kMarkerFormFile, form == Form::kLink ? "link" : "file");
 }
 
-Status EtcdMarker::choose_form(bool is_file) {
+Status EtcdMarker::choose_form(Form form) {
   if (is_embedded(options_)) return Status::ok();
-  RALLY_RETURN_IF_ERROR(record_form(is_file));
+  RALLY_RETURN_IF_ERROR(record_form(form));
   for (const std::string& directory : own_directories())
     if (storage::is_etcd_marker(fs_, directory + "/member"))
       RALLY_RETURN_IF_ERROR(write_form(directory + "/member"));
@@ -292,14 +305,21 @@ Status EtcdMarker::write_marker(const std::string& member) {
 Status EtcdMarker::write_form(const std::string& member) {
   const std::string database = member + "/snap/db", draft = database + kDraftEnding,
                     former = database + kFormerEnding;
-  const bool is_file = wants_file();
+  const Form form = wanted_form();
+  const bool is_file = form != Form::kDirectory;
   for (const std::string& leftover : {draft, former}) RALLY_RETURN_IF_ERROR(remove_if_present(fs_, leftover));
-  if (!storage::is_etcd_marker(fs_, member) || storage::is_marker_directory(fs_, member) == is_file) {
+  const bool is_marker = storage::is_etcd_marker(fs_, member);
+  const bool wants_link = form == Form::kLink && storage::has_marker_link_target(fs_);
+  const bool changes_link = wants_link != storage::is_marker_link(database);
+  if (!is_marker || storage::is_marker_directory(fs_, member) == is_file || changes_link) {
     RALLY_RETURN_IF_ERROR(check_nothing_copied_into(fs_, member));
     RALLY_RETURN_IF_ERROR(fs_.create_directories(is_file ? member + "/snap" : draft));
-    // A directory works without its text.
-    const Status written = write_marker_text(fs_, is_file ? draft : draft + "/" + kMarkerTextFile);
-    if (is_file) RALLY_RETURN_IF_ERROR(written);
+    // Some file systems have no links, and get the text.
+    if (!wants_link || !make_marker_link(draft)) {
+      // A directory works without its text.
+      const Status written = write_marker_text(fs_, is_file ? draft : draft + "/" + kMarkerTextFile);
+      if (is_file) RALLY_RETURN_IF_ERROR(written);
+    }
     RALLY_RETURN_IF_ERROR(put_in_place(fs_, draft, database, former));
     RALLY_RETURN_IF_ERROR(remove_if_present(fs_, former));
   }

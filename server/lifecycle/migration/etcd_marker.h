@@ -1,12 +1,14 @@
 // The marker is a folder member/ in which snap/db is no database. etcd 3.4 to 3.7 then stop before they
 // change a file. Without it, an etcd that returns by accident serves old keys or none.
 //
-// From cluster version 8 on, snap/db is a text file and wal/ exists, because start scripts for etcd take a
-// member without them for empty. Before that version and with --compat=0.4, snap/db is a directory. The
-// running member records the form in `etcd-marker-form`, so commands and the next start know it too.
-// Such a script would undo acknowledged writes. So a cluster that will begin with version 8 has the file
-// before its first write, and only a downgrade or a peer of an older release brings the directory back.
-// etcd would begin anew on an empty or absent snap/db, so each form is complete before it takes that name.
+// Start scripts for etcd take a member for empty unless snap/db is a file and wal/ exists, and backup jobs
+// copy that file. So from cluster version 9 on, snap/db is a link to a file that nobody can read. At version
+// 8, and on a machine without such a file, it is a text. Before that and with --compat=0.4, it is a
+// directory. The running member records the form in `etcd-marker-form`, so commands and the next start know
+// it too. A start script would undo acknowledged writes. So a cluster that will begin with version 8 or later
+// has a file before its first write, and only a downgrade or a peer of an older release brings the directory
+// back. etcd would begin anew on an empty or absent snap/db, so each form is complete before it takes that
+// name.
 //
 // The file `etcd-marker` records the stage. Directories of earlier releases have no such file.
 //
@@ -70,10 +72,12 @@ class EtcdMarker {
   Status begin_restore(const std::string& former_data);
 
  private:
+  enum class Form : uint8_t { kDirectory, kText, kLink };
+
   [[nodiscard]] std::vector<std::string> own_directories() const;
-  [[nodiscard]] bool wants_file() const;
-  Status record_form(bool is_file);
-  Status choose_form(bool is_file);
+  [[nodiscard]] Form wanted_form() const;
+  Status record_form(Form form);
+  Status choose_form(Form form);
   /// Puts a marker in the place of a folder that is none.
   Status replace_folder(const std::string& directory);
   /// Exchanges etcd's folder for a marker, and renames it to `kept`.

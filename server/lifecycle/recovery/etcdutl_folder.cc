@@ -1,7 +1,6 @@
 #include "server/lifecycle/recovery/etcdutl_folder.h"
 
 #include "server/common/system/checked_file.h"
-#include "server/common/system/directory_owner.h"
 #include "server/lifecycle/directory/identity.h"
 #include "server/lifecycle/directory/quarantine.h"
 #include "server/lifecycle/migration/etcd_marker.h"
@@ -53,9 +52,8 @@ Status write_member_folder(const Options& options, storage::FileSystem& fs, cons
   RALLY_RETURN_IF_ERROR(fs.remove_all(draft));
   Status status = fill_member_folder(options, fs, backup, draft);
   if (status.is_ok()) status = fs.remove_all(member);
-  const DirectoryOwner owner(directory);
   if (status.is_ok()) status = rename_and_keep(fs, directory, "/member.part", "/member");
-  (void)(status.is_ok() ? owner.hand_over() : fs.remove_all(draft));
+  if (!status.is_ok()) (void)fs.remove_all(draft);
   return status;
 }
 

@@ -11,6 +11,7 @@
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/lifecycle/directory/crash_notes.h"
+#include "server/lifecycle/directory/directory_owner.h"
 #include "server/lifecycle/founding/peer_questions.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -92,6 +93,7 @@ Status ask_other_members(const Options& options, const Identity& identity, const
 Status leave_out(const Options& options, LogStep step) {
   storage::PosixFileSystem fs;
   const std::string& dir = options.data_dir;
+  RALLY_RETURN_IF_ERROR(act_as_owner_of({dir}, RootRights::kReading));
   const auto member = open_stopped_member(fs, dir);
   if (!member.is_ok()) return member.status();
   const auto notes = read_crash_notes(fs, dir);

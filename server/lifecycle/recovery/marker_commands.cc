@@ -1,8 +1,5 @@
 #include "server/lifecycle/recovery/marker_commands.h"
 
-#include <fcntl.h>
-#include <grp.h>
-#include <sys/stat.h>
 #include <unistd.h>
 #include <cstdio>
 #include <filesystem>
@@ -31,21 +28,13 @@ constexpr const char* kUndoImportUsage =
     "restore a backup with etcd's etcdutl instead. Stop all members, and run it on each. The member's data\n"
     "moves to PATH/retired-N. It says what the files lack, and asks, unless --yes is given.\n";
 
-/// The member must be able to read the new files, and root must not follow the links of another user.
-Status become_owner_of(std::string& data_dir) {
-  struct stat owner = {};
-  if (::lstat((data_dir + "/LOCK").c_str(), &owner) != 0 &&
-      ::lstat((data_dir + "/" + kIdentityFile).c_str(), &owner) != 0)
-    return Status::failed_precondition(
-        data_dir + " is no data directory of Rallypoint, or can't be read; give the member's --data-dir");
-  if (::geteuid() != 0 || owner.st_uid == 0) return Status::ok();
-  const int directory = ::open(data_dir.c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC);
-  if (::setgroups(0, nullptr) != 0 || ::setgid(owner.st_gid) != 0 || ::setuid(owner.st_uid) != 0)
-    return Status::failed_precondition("run the command as the owner of " + data_dir);
-  // systemd hides the directory of a dynamic user below one that only root may pass.
-  if (::access(data_dir.c_str(), X_OK) != 0 && ::fchdir(directory) == 0) data_dir = ".";
-  ::close(directory);
-  return Status::ok();
+Status check_is_data_directory(const std::string& data_dir) {
+  std::error_code ignored;
+  if (std::filesystem::exists(data_dir + "/LOCK", ignored) ||
+      std::filesystem::exists(data_dir + "/" + kIdentityFile, ignored))
+    return Status::ok();
+  return Status::failed_precondition(
+      data_dir + " is no data directory of Rallypoint, or can't be read; give the member's --data-dir");
 }
 
 Status mark_directory(const Options& options, bool undoes) {
@@ -160,8 +149,8 @@ std::optional<int> run_marker_command(const std::vector<std::string>& arguments)
   const bool marks = arguments[0] == "mark-directory";
   const bool undoes = marks && line.take_flag("--undo");
   return line.run(marks ? kMarkUsage : kUndoImportUsage, [&](const Options& given) {
-    Options options = with_default_directory(given);
-    RALLY_RETURN_IF_ERROR(become_owner_of(options.data_dir));
+    const Options options = with_default_directory(given);
+    RALLY_RETURN_IF_ERROR(check_is_data_directory(options.data_dir));
     return marks ? mark_directory(options, undoes) : undo_import(line, options);
   });
 }

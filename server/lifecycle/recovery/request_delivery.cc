@@ -12,7 +12,9 @@
 #include "raft/base/option_text.h"
 #include "server/clients/rpc/early_listen.h"
 #include "server/common/system/checked_file.h"
+#include "server/lifecycle/directory/directory_owner.h"
 #include "server/lifecycle/directory/identity.h"
+#include "server/lifecycle/migration/etcd_layout.h"
 
 namespace rallypoint::server {
 namespace {
@@ -21,15 +23,14 @@ constexpr auto kMemberPoll = std::chrono::milliseconds(100);
 /// To recover, the member applies the rest of its log and opens its state twice.
 constexpr int kMemberPollsMax = 1200;
 
-/// Only root can give a file away. Others share it with the group, through which a member reads its data
-/// after its user id has changed, as on a volume with Kubernetes' fsGroup.
+/// Root acts as the owner. Others share the file with the group, through which a member reads its data after
+/// its user id has changed, as on a volume with Kubernetes' fsGroup.
 bool share_with_owner(const std::string& path, const struct stat& owner) {
   if (owner.st_uid == ::geteuid()) return true;
-  if (::geteuid() == 0) return ::lchown(path.c_str(), owner.st_uid, owner.st_gid) == 0;
   return ::lchown(path.c_str(), ::geteuid(), owner.st_gid) == 0 && ::chmod(path.c_str(), 0640) == 0;
 }
 
-/// The member must be able to read the file as soon as it appears, also if root runs this command.
+/// The member must be able to read the file as soon as it appears.
 Status leave_request(storage::FileSystem& fs, const std::string& dir, const OperatorRequest& request) {
   const std::string name = std::string(kRecoverFile) + ".new";
   RALLY_RETURN_IF_ERROR(write_checked_file(fs, dir, name, request.text()));
@@ -71,7 +72,8 @@ int MemberCommandLine::run(const char* usage, const std::function<Status(const O
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;
-  const Status status = command(*parsed.options);
+  Status status = act_as_owner_of(directories_of_etcd(*parsed.options), RootRights::kReading);
+  if (status.is_ok()) status = command(*parsed.options);
   std::fflush(stdout);
   if (!status.is_ok()) std::fprintf(stderr, "can't %s: %s\n", name_.c_str(), status.message().c_str());
   return status.is_ok() ? 0 : 1;

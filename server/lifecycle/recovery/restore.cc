@@ -214,7 +214,7 @@ Result<Restored> restore_locked(const Options& options, storage::FileSystem& fs,
   const std::string& dir = options.data_dir;
   auto taken = fs.exists(dir + "/identity");
   if (!taken.is_ok()) return taken.status();
-  if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir");
+  if (*taken) return Status::failed_precondition("data directory " + dir + " belongs to a member already; give an empty --data-dir, or --replace to replace that member's data");
   RALLY_RETURN_IF_ERROR(check_no_etcd_data(fs, dir));
   RALLY_RETURN_IF_ERROR(check_nothing_to_lose(fs, dir));
   RALLY_RETURN_IF_ERROR(begin_restore(fs, dir, must_succeed));

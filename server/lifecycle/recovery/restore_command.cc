@@ -11,15 +11,18 @@
 
 #include "raft/base/known_texts.h"
 #include "raft/base/option_text.h"
+#include "raft/base/shell_word.h"
 #include "server/clients/rpc/early_listen.h"
 #include "server/common/config/image_defaults.h"
 #include "server/common/config/options.h"
 #include "server/common/config/options_table.h"
 #include "server/common/system/descriptors.h"
-#include "server/common/system/directory_owner.h"
 #include "server/common/system/private_files.h"
+#include "server/lifecycle/directory/directory_owner.h"
+#include "server/lifecycle/migration/etcd_layout.h"
 #include "server/lifecycle/recovery/backup_finder.h"
 #include "server/lifecycle/recovery/etcdutl_folder.h"
+#include "server/lifecycle/recovery/replacement.h"
 #include "server/lifecycle/recovery/restore.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -32,6 +35,8 @@ constexpr const char* kRestoreUsage =
     "Makes a data directory from a file that `etcdctl snapshot save` wrote, here or at etcd, or from etcd's "
     "member/snap/db.\n"
     "Restore the same file on each member of --initial-cluster, or on one member alone and add the others.\n"
+    "With --replace, it replaces the data of the stopped member that --config-file or --data-dir names, and\n"
+    "keeps the former data in retired-N there. Without it, the directory must have no member.\n"
     "FILE may be compressed with gzip or zstd. It may also be - for the standard input, or the data "
     "directory "
     "of a stopped member.\n"
@@ -48,13 +53,12 @@ struct RestoreArguments {
   std::set<std::string> names;              ///< of member_options
   std::string bump_revision = "0";
   std::string mark_compacted = "false";
+  std::string replace = "false";
   bool wants_help = false;
 };
 
 RestoreArguments classify_restore_arguments(const std::vector<std::string>& arguments) {
   RestoreArguments result;
-  // ETCD_CONFIG_FILE would replace the --data-dir of the command line. etcdutl does not read it either.
-  result.member_options = {"--config-file="};
   for (auto next = arguments.begin(); next != arguments.end();) {
     std::string argument = *next++;
     if (argument == "--") {
@@ -85,6 +89,8 @@ RestoreArguments classify_restore_arguments(const std::vector<std::string>& argu
       result.bump_revision = equals == std::string::npos ? "" : argument.substr(equals + 1);
     } else if (name == "mark-compacted") {
       result.mark_compacted = equals == std::string::npos ? "true" : argument.substr(equals + 1);
+    } else if (name == "replace") {
+      result.replace = equals == std::string::npos ? "true" : argument.substr(equals + 1);
     } else {
       result.names.insert(name);
       result.member_options.push_back(argument);
@@ -113,7 +119,7 @@ Result<uint64_t> revision_bump_of(const RestoreArguments& given) {
 
 /// Returns the variables that concern a restore, and names those that take effect. The others are for a
 /// running member, so they must not stop the command in that member's container or unit.
-std::vector<std::string> variables_of_restore(const RestoreArguments& given) {
+std::vector<std::string> variables_of_restore(const RestoreArguments& given, bool reads_file) {
   const std::vector<std::string> environment = process_environment();
   std::vector<std::string> taken;
   if (runs_in_image(environment)) taken.push_back(std::string(kImageVariable) + "=1");
@@ -121,7 +127,8 @@ std::vector<std::string> variables_of_restore(const RestoreArguments& given) {
     taken.push_back("RALLYPOINT_COMPAT=" + compat);
   std::set<std::string> names = given.names;
   for (const std::string option : {"name", "data-dir", "initial-cluster", "initial-cluster-token",
-                                   "initial-advertise-peer-urls", "listen-peer-urls"}) {
+                                   "initial-advertise-peer-urls", "listen-peer-urls", "config-file"}) {
+    if (option == "config-file" && !reads_file) continue;
     if (option == "listen-peer-urls" &&
         (names.contains("initial-cluster") || names.contains("initial-advertise-peer-urls")))
       continue;  // It is only the default for these.
@@ -165,15 +172,41 @@ void explain_files_of_root(const std::string& directory) {
   if (::geteuid() == 0 && ::stat(directory.c_str(), &found) == 0 && found.st_uid == 0)
     std::printf(
         "The files belong to root. Our systemd unit takes them over. For another way to run as USER: chown "
-        "-R USER: %s/\n",
-        directory.c_str());
+        "-R USER: %s\n",
+        shell_word(directory + "/").c_str());
+}
+
+int report_failed_restore(storage::FileSystem& fs, const std::string& file, const Status& status) {
+  const std::string cause = is_backup_directory(fs, file)
+                                ? file +
+                                      " is a directory of scheduled backups; name one of its files. Among "
+                                      "those with one cluster id, the highest number is the newest"
+                                : status.message();
+  std::fprintf(stderr, "can't restore: %s\n", cause.c_str());
+  return 1;
+}
+
+void print_restored(const Options& options, const std::string& file, const Restored& restored) {
+  std::printf("restored %s into %s: %llu rows, up to log index %llu\n", file.c_str(),
+              options.data_dir.c_str(), static_cast<unsigned long long>(restored.rows),
+              static_cast<unsigned long long>(restored.index.value()));
+  print_summary(restored);
+}
+
+int replace_data_and_report(const Options& options, storage::FileSystem& fs, const std::string& file) {
+  const Result<Replaced> replaced = replace_data(options, fs, file);
+  if (!replaced.is_ok()) return report_failed_restore(fs, file, replaced.status());
+  print_restored(options, file, replaced->restored);
+  std::printf(
+      "The former data is in %s; 'rallypoint snapshot restore' can read it. Remove it when nobody needs it.\n"
+      "Restore the same file on the other members, and start all with their usual options.\n",
+      replaced->former_data.c_str());
+  return 0;
 }
 
 int replace_marker_and_report(const Options& options, storage::FileSystem& fs, const std::string& file) {
-  if (const Status status = restore_in_place_of_marker(options, fs, file); !status.is_ok()) {
-    std::fprintf(stderr, "can't restore: %s\n", status.message().c_str());
-    return 1;
-  }
+  if (const Status status = restore_in_place_of_marker(options, fs, file); !status.is_ok())
+    return report_failed_restore(fs, file, status);
   std::printf(
       "restored %s into %s/member\nAt its next start, the member sets its present data aside and imports "
       "that folder. Stop all members first.\n",
@@ -181,39 +214,30 @@ int replace_marker_and_report(const Options& options, storage::FileSystem& fs, c
   return 0;
 }
 
-int restore_and_report(const Options& options, const std::string& file, bool writes_member_folder) {
+int restore_and_report(const Options& options, const std::string& file, bool replaces,
+                       bool writes_member_folder) {
   close_early_listeners();
   raise_descriptor_limit();
   storage::PosixFileSystem file_system;
   if (options.group_access) grant_group_access();
-  const DirectoryOwner owner(options.data_dir);
-  const Status links = owner.check_links();
-  if (links.is_ok() && writes_member_folder && has_only_lost_marker(options, file_system))
+  if (const Status owner = act_as_owner_of(directories_of_etcd(options), RootRights::kAll); !owner.is_ok())
+    return report_failed_restore(file_system, file, owner);
+  if (replaces) return replace_data_and_report(options, file_system, file);
+  if (has_unfinished_replacement(file_system, options.data_dir))
+    return report_failed_restore(file_system, file,
+                                 Status::failed_precondition("a restore with --replace was interrupted in " +
+                                                             options.data_dir + "; run it again"));
+  if (writes_member_folder && has_only_lost_marker(options, file_system))
     return replace_marker_and_report(options, file_system, file);
-  const Result<Restored> restored =
-      links.is_ok() ? restore_snapshot(options, file_system, file, writes_member_folder) : links;
-  // This is no error, because scripts may change the owner afterwards.
-  if (const Status given = owner.hand_over(); !given.is_ok())
-    std::fprintf(stderr, "warning: %s\n", given.message().c_str());
-  if (!restored.is_ok()) {
-    const std::string cause = is_backup_directory(file_system, file)
-                                  ? file +
-                                        " is a directory of scheduled backups; name one of its files. Among "
-                                        "those with one cluster id, the highest number is the newest"
-                                  : restored.status().message();
-    std::fprintf(stderr, "can't restore: %s\n", cause.c_str());
-    return 1;
-  }
-  std::printf("restored %s into %s: %llu rows, up to log index %llu\n", file.c_str(),
-              options.data_dir.c_str(), static_cast<unsigned long long>(restored->rows),
-              static_cast<unsigned long long>(restored->index.value()));
-  print_summary(*restored);
+  const Result<Restored> restored = restore_snapshot(options, file_system, file, writes_member_folder);
+  if (!restored.is_ok()) return report_failed_restore(file_system, file, restored.status());
+  print_restored(options, file, *restored);
   if (!restored->warning.empty())
     std::fprintf(stderr, "warning: no folder member/ was written, so use all of %s: %s\n",
                  options.data_dir.c_str(), restored->warning.c_str());
-  const std::string name = options.name == Options().name ? "" : " --name " + options.name;
+  const std::string name = options.name == Options().name ? "" : " --name " + shell_word(options.name);
   std::printf("Start it with: rallypoint --data-dir %s%s ... (the same options); %s.\n",
-              options.data_dir.c_str(), name.c_str(),
+              shell_word(options.data_dir).c_str(), name.c_str(),
               options.initial_cluster.size() == 1 ? "then add members, unless its options name them"
                                                   : "it waits for the other members");
   if (options.initial_cluster.size() == 1)
@@ -240,8 +264,16 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
     std::fprintf(stderr, "rallypoint: %s\n", bump.status().message().c_str());
     return 2;
   }
-  ParsedOptions parsed =
-      parse_options(given.member_options, variables_of_restore(given), OptionUse::kCommand);
+  const auto replaces = option_text::parse_bool(given.replace);
+  if (!replaces) {
+    std::fprintf(stderr, "rallypoint: --replace: \"%s\" is not one of true, false\n", given.replace.c_str());
+    return 2;
+  }
+  // ETCD_CONFIG_FILE must not replace the --data-dir of the command line. etcdutl does not read it either.
+  const bool reads_file = *replaces && !given.names.contains("data-dir");
+  std::vector<std::string> words = given.member_options;
+  if (!reads_file) words.insert(words.begin(), "--config-file=");
+  ParsedOptions parsed = parse_options(words, variables_of_restore(given, reads_file), OptionUse::kCommand);
   std::fputs(parsed.out.c_str(), stdout);
   std::fputs(parsed.error.c_str(), stderr);
   if (!parsed.options) return parsed.exit_code;
@@ -255,7 +287,7 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
   for (const std::string& name : given.ignored)
     std::fprintf(stderr, "note: --%s has no effect here\n", name.c_str());
   if (*bump != 0) parsed.options->restore_bump_revision = *bump;
-  return restore_and_report(*parsed.options, given.words[2],
+  return restore_and_report(*parsed.options, given.words[2], *replaces,
                             is_etcdutl && parsed.options->compat > Compat::k0_3);
 }
 

@@ -12,7 +12,9 @@
 #include "server/lifecycle/migration/etcd_folder.h"
 #include "server/lifecycle/recovery/backup_finder.h"
 #include "server/lifecycle/recovery/etcdutl_import.h"
+#include "server/lifecycle/recovery/evidence.h"
 #include "server/lifecycle/recovery/member_mirror.h"
+#include "server/lifecycle/recovery/replacement.h"
 #include "server/lifecycle/recovery/restore_check.h"
 #include "storage/fs/posix_file_system.h"
 
@@ -25,6 +27,10 @@ class StartDataCheck {
       : options_(options), dir_(options.data_dir), findings_(findings) {}
 
   Status run() {
+    if (has_unfinished_replacement(fs_, dir_)) {
+      findings_.warnings.push_back("a start finishes the interrupted restore into " + dir_);
+      return Status::ok();
+    }
     const Result<EtcdutlImport> plan = plan_etcdutl_import(options_, fs_);
     if (!plan.is_ok()) return plan.status();
     if (*plan != EtcdutlImport::kNone) return check_restored_folder(*plan);
@@ -38,11 +44,11 @@ class StartDataCheck {
     RALLY_RETURN_IF_ERROR(check_no_failed_restore(fs_, dir_));
     if (is_alone() && options_.initial_cluster_is_new) findings_.add(check_may_found_cluster(options_));
     if (folder->use == Use::kOffered) return check_offer(*folder);
-    if (std::string advice = folder->advice_without_data(options_); !advice.empty())
+    std::string advice = folder->advice_without_data(options_);
+    if (advice.empty()) advice = evidence_of_data(options_, fs_);
+    if (!advice.empty())
       (is_alone() && options_.restore_from.empty() ? findings_.errors : findings_.warnings)
           .push_back(std::move(advice));
-    if (folder->use == Use::kAbsent && options_.import_etcd_data)
-      findings_.warnings.push_back("--import-etcd-data finds no data of etcd in " + folder->path);
     if (!options_.restore_from.empty()) check_backups();
     return Status::ok();
   }

@@ -129,8 +129,6 @@ Result<EtcdFolder> Lifecycle::load_etcd_folder(bool has_identity) {
   if (etcd.use == Use::kIgnored) log_warning(etcd.note(context_.options));
   if (etcd.use == Use::kImported && etcd.stage == ImportStage::kDone && has_identity)
     log_info(etcd.note(context_.options));
-  if (etcd.use == Use::kAbsent && context_.options.import_etcd_data && !has_identity)
-    log_warning("--import-etcd-data finds no data of etcd at this member", {{"path", etcd.path}});
   if (etcd.use == Use::kOffered)
     log_info("found data of etcd", {{"path", etcd.path},
                                     {"cluster", id_text(etcd.data.offer.cluster_id())},

@@ -11,6 +11,7 @@
 #include "server/coordination/size_keeper.h"
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/quarantine.h"
+#include "server/lifecycle/recovery/evidence.h"
 #include "server/lifecycle/recovery/restore.h"
 
 namespace rallypoint::server {
@@ -106,9 +107,11 @@ Enrollment::Decision WaitingState::decide(const Survey& survey, Instant now) {
   has_older_peer_ = std::ranges::any_of(survey, predates_marker);
   allows_marker_file_ = allows_marker_file(survey);
   // Reading the backups takes long, and a process that can join needs none.
-  if (!context_.options.restore_from.empty() && !has_other_data() &&
-      std::ranges::none_of(survey, has_data, &PeerAnswer::answer))
-    enrollment_.set_offers(context_.tools.find_backups());
+  if (!has_other_data() && std::ranges::none_of(survey, has_data, &PeerAnswer::answer)) {
+    if (!context_.options.restore_from.empty()) enrollment_.set_offers(context_.tools.find_backups());
+    if (etcd_.use != EtcdFolder::Use::kOffered)
+      enrollment_.set_evidence(evidence_of_data(context_.options, context_.fs));
+  }
   return enrollment_.decide(survey, now);
 }
 

@@ -234,7 +234,7 @@ def test_a_drill_and_then_a_second_cluster(machines: Machines) -> None:
     drill.tls, drill.tls_arguments = None, []  # The copy listens on loopback, without TLS.
     drill.client_url, drill.peer_url = (url.replace("https", "http") for url in (drill.client_url, drill.peer_url))
     first.terminate()
-    shutil.copytree(first.data_dir, drill.data_dir, dirs_exist_ok=True)
+    shutil.copytree(first.data_dir, drill.data_dir, dirs_exist_ok=True, symlinks=True)
     machines.run("Run a drill", slice(2))
     drill.wait_healthy()
     machines.run("Run a drill", slice(2, None))

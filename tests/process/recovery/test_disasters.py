@@ -122,7 +122,7 @@ def test_a_drill_calls_no_former_peer(cluster: Cluster) -> None:
     for node in cluster.nodes:
         node.kill()
     drill = cluster.prepare_node()
-    shutil.copytree(original.data_dir, drill.data_dir)
+    shutil.copytree(original.data_dir, drill.data_dir, symlinks=True)
     cli_of(drill).ok("recover", "--drill", "--yes", f"--data-dir={drill.data_dir}")
     with socket.create_server(("127.0.0.1", others[0].peer_port)) as former_peer:
         drill.start([*command, *own_options(drill)[3:]]).wait_healthy()
@@ -147,7 +147,7 @@ def test_after_a_rollback_of_all_volumes_no_data_moves_before_the_advised_recove
         copies.append(copy_of(node))
     wipe(*cluster.nodes)
     for node, copy in zip(cluster.nodes, copies, strict=True):
-        shutil.copytree(copy, node.data_dir)
+        shutil.copytree(copy, node.data_dir, symlinks=True)
     *older, newest = cluster.nodes
     wait_for_reason(newest.start(), "no answer from")
     for node in older:
@@ -164,7 +164,7 @@ def test_a_member_keeps_the_writes_that_a_rolled_back_majority_has_lost(cluster:
     intact.put("/k", "old")
     for node in older:
         node.pause()
-    copies = [shutil.copytree(node.data_dir, node.data_dir.with_suffix(".copy")) for node in older]
+    copies = [shutil.copytree(node.data_dir, node.data_dir.with_suffix(".copy"), symlinks=True) for node in older]
     for node in older:
         node.resume()
     for value in [*"abcdefghij", "acknowledged"]:

@@ -69,7 +69,7 @@ def test_a_grown_cluster_moves_with_its_options(make_cluster: MakeCluster, lists
     assert [check_config(node)[0] for node in nodes] == [0] * 3
     if is_first_empty:
         nodes[0].data_dir = cluster.base / "other-disk/empty"
-    nodes[0].start().wait_logged("this member founds a cluster" if is_first_empty else "the ports are open")
+    nodes[0].start().wait_logged("founds no empty cluster" if is_first_empty else "the ports are open")
     assert values_of(*nodes[1:]) == {"balance=100"} and count_members(nodes[1]) == 3
     nodes[0].wait_healthy(60).terminate()
     assert values_of(nodes[0]) == {"balance=100"}

@@ -188,14 +188,15 @@ def test_an_import_that_was_given_up_does_not_count(make_cluster: MakeCluster) -
     assert node.start().wait_ended_by_itself(30) == 1
     (node.data_dir / "identity.part").rmdir()
     os.rename(node.data_dir / "member", node.cluster.base / "away")
-    node.start().wait_healthy(60).kill()
+    node.start([word for word in node.arguments() if word != OPTION]).wait_healthy(60).kill()
     shutil.rmtree(node.data_dir / "member")
     os.rename(node.cluster.base / "away", node.data_dir / "member")
     assert "which is not imported" in check_config(node)[1]
 
 
 def test_data_of_ours_wins(make_cluster: MakeCluster) -> None:
-    node = make_cluster(1, OPTION).nodes[0]
+    node = make_cluster(1).nodes[0]
+    node.more_arguments = [OPTION]
     V3(node).put("k", "ours")
     node.kill()
     shutil.rmtree(node.data_dir / "member")
@@ -332,7 +333,8 @@ def test_a_founder_with_an_empty_volume_gets_the_data(
 
 
 def test_nobody_imports_while_a_founder_has_data_of_ours(make_cluster: MakeCluster, etcd_of_three: list[Path]) -> None:
-    cluster = make_cluster(3, OPTION)
+    cluster = make_cluster(3)
+    cluster.arguments = [OPTION]
     V3(cluster.nodes[0]).put("k", "ours")
     for node, folder in zip(cluster.nodes[1:], etcd_of_three[1:], strict=True):
         remove_ours(node)
@@ -349,7 +351,8 @@ def test_nobody_imports_while_a_founder_has_data_of_ours(make_cluster: MakeClust
 def test_a_folder_beside_other_data_is_never_called_imported(
     make_cluster: MakeCluster, etcd_of_three: list[Path]
 ) -> None:
-    node = make_cluster(3, OPTION).followers()[0]
+    node = make_cluster(3).followers()[0]
+    node.more_arguments = [OPTION]
     remove_ours(node)
     shutil.rmtree(node.data_dir / "member")
     subprocess.run(["cp", "-a", "--sparse=always", etcd_of_three[1], node.data_dir], check=True)

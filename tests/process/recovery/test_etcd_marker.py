@@ -26,13 +26,10 @@ def value_after_start(node: Node) -> str:
 
 
 def is_marked(directory: Path) -> bool:
-    """Tests for the form of cluster version 8."""
+    """Tests for the form of cluster version 9, as start scripts for etcd would."""
     database = directory / "member/snap/db"
-    return (
-        database.is_file()
-        and database.read_bytes().startswith(b"This file is not a backup.")
-        and any(directory.glob("member/wal/*.wal"))
-    )
+    is_file = database.is_symlink() and database.is_file() and database.stat().st_size > 0
+    return is_file and any(directory.glob("member/wal/*.wal"))
 
 
 def wait_until_marked(directory: Path) -> bool:
@@ -46,7 +43,10 @@ def has_older_form(directory: Path) -> bool:
 def check_etcd_stops(node: Node) -> None:
     before = contents(node.data_dir)
     assert start_etcd(node).wait_ended_by_itself(60) != 0
-    assert re.search("is a directory|invalid database|file size too small", node.log_tail(200))
+    assert re.search(
+        "is a directory|permission denied|read-only file system|invalid database|file size too small",
+        node.log_tail(200),
+    )
     assert contents(node.data_dir) == before
 
 
@@ -216,6 +216,21 @@ def test_the_marker_is_a_file_before_the_first_write(make_cluster: MakeCluster, 
         assert time.monotonic() < deadline
 
 
+def test_the_marker_cannot_be_read_except_for_release_0_5(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).nodes[0]
+    wait_until_marked(node.data_dir)
+    database, base = node.data_dir / "member/snap/db", node.cluster.base
+    for line in ("cp $0 copy", "cat $0", "gzip <$0", "dd if=$0", "tar -chf copy $0"):
+        assert subprocess.run(["sh", "-c", line, database], cwd=base, capture_output=True, check=False).returncode, line
+    assert "It is the marker" in cli_of(node)("snapshot", "restore", str(database), f"--data-dir={base}/new")[2]
+    cli_of(node).ok("downgrade", "enable", "0.5.0")
+    node.terminate()
+    assert database.read_bytes().startswith(b"This file is not a backup.")
+    check_etcd_stops(node)
+    cli_of(node.start().wait_healthy(60)).ok("downgrade", "cancel")
+    wait_until_marked(node.data_dir)
+
+
 def test_a_replayed_downgrade_leaves_the_file_alone(make_cluster: MakeCluster) -> None:
     nodes = make_cluster(3).nodes
     wait_for_newest_version(nodes[0])
@@ -228,11 +243,12 @@ def test_a_replayed_downgrade_leaves_the_file_alone(make_cluster: MakeCluster) -
     for node in nodes:
         node.kill()
     for node in nodes:
-        with open(node.data_dir / "member/snap/db", "rb") as file:
-            node.start()
-            wait_for("its advice", lambda node=node: "no leader:" in node.log_tail(5), 30)
-            node.terminate()
-            assert os.fstat(file.fileno()).st_nlink == 1
+        link = os.open(node.data_dir / "member/snap/db", os.O_PATH | os.O_NOFOLLOW)
+        node.start()
+        wait_for("its advice", lambda node=node: "no leader:" in node.log_tail(5), 30)
+        node.terminate()
+        assert os.fstat(link).st_nlink == 1
+        os.close(link)
 
 
 def test_a_start_keeps_the_files_of_the_operator(make_cluster: MakeCluster) -> None:
@@ -251,8 +267,10 @@ def test_each_command_says_that_a_copy_of_the_marker_is_no_backup(make_cluster: 
     node = make_cluster(1).nodes[0]
     wait_until_marked(node.data_dir)
     base, cli = node.cluster.base, cli_of(node)
+    cli.ok("downgrade", "enable", "0.5.0")
+    wait_for("the text", lambda: not (node.data_dir / "member/snap/db").is_symlink(), 30)
     copy = shutil.copy(node.data_dir / "member/snap/db", base / "nightly.db")
-    folder = shutil.copytree(node.data_dir / "member", base / "nightly/member")
+    folder = shutil.copytree(node.data_dir / "member", base / "nightly/member", symlinks=True)
     subprocess.run(["gzip", "--keep", copy], check=True)
     new = ("--data-dir", str(base / "new"))
     lines = [("snapshot", "restore", str(source), *new) for source in (copy, f"{copy}.gz", folder, folder.parent)]
@@ -270,6 +288,7 @@ def test_a_database_that_is_copied_over_the_marker_is_refused(make_cluster: Make
     node = make_cluster(1).nodes[0]
     backup = save_and_spoil(node)
     node.terminate()
+    (node.data_dir / "member/snap/db").unlink()
     (node.data_dir / "member/snap/db").write_bytes(backup.read_bytes() if is_whole else b"")
     check_refused(node, "has been overwritten")
     shutil.rmtree(node.data_dir / "member")
@@ -280,7 +299,7 @@ def test_a_database_that_is_copied_over_the_marker_is_refused(make_cluster: Make
 def test_a_restored_folder_replaces_the_data_once_each_time(make_cluster: MakeCluster, tool: str) -> None:
     node = make_cluster(1).nodes[0]
     backup = save_and_spoil(node)
-    earlier = shutil.copytree(node.data_dir / "member", node.cluster.base / "member.bak")
+    earlier = shutil.copytree(node.data_dir / "member", node.cluster.base / "member.bak", symlinks=True)
     for number in (1, 2):
         replace_member(node, tool, backup)
         assert "sets this member's data aside" in check_config(node)[1]
@@ -297,7 +316,8 @@ def test_a_restored_folder_replaces_the_data_once_each_time(make_cluster: MakeCl
 
 
 def test_a_member_stops_if_etcd_has_gone_on_from_its_backup(make_cluster: MakeCluster) -> None:
-    node = make_cluster(1, OPTION).nodes[0]
+    node = make_cluster(1).nodes[0]
+    node.more_arguments = [OPTION]
     replace_member(node, "etcd's", save_and_spoil(node))
     V3(start_etcd(node).wait_healthy(60)).put("k", "etcd")
     node.terminate(60)

@@ -195,7 +195,7 @@ def test_of_two_clones_the_one_at_another_url_stops(cluster: Cluster, is_clone_f
     clone = cluster.prepare_node()
     cluster.nodes.remove(clone)
     original.terminate()
-    shutil.copytree(original.data_dir, clone.data_dir)
+    shutil.copytree(original.data_dir, clone.data_dir, symlinks=True)
     command = [*original.arguments(), *own_options(clone)[3:]]
     try:
         if is_clone_first:
@@ -388,7 +388,7 @@ def test_a_member_at_a_new_address_is_reached_although_its_name_leads_to_the_old
 def test_status_sees_two_copies_of_a_cluster_of_one(make_cluster: MakeCluster) -> None:
     original, clone = make_cluster(2, start=False).nodes
     original.start(own_options(original)).wait_healthy().terminate()
-    shutil.copytree(original.data_dir, clone.data_dir)
+    shutil.copytree(original.data_dir, clone.data_dir, symlinks=True)
     clone.name = "clone\x1b[2J"
     for node in (original, clone):
         node.start(own_options(node)).wait_healthy()

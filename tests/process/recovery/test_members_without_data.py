@@ -10,6 +10,7 @@ import real_etcd
 from cluster import MakeCluster, Node, free_ports, wait_for
 from command_line import Cli
 from etcd_imports import check_config, check_refused
+from scheduled_backups import often, wait_for_more
 from v3 import V3
 
 pytestmark = pytest.mark.usefixtures("only_own")
@@ -128,18 +129,40 @@ def test_a_lone_founder_that_others_can_reach_holds_its_clients(make_cluster: Ma
     assert "this member founds a cluster" not in first.log_tail(99)
 
 
-def test_an_empty_cluster_beside_earlier_backups_warns(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    warning = "has backups of an earlier one"
-    node = make_cluster(1, f"--backup-dir={tmp_path}").nodes[0]
-    node.wait_logged("saved and verified a backup")
-    assert warning not in node.log_tail(99)
-    wipe(node)
-    node.more_arguments = [f"--restore-from={tmp_path}"]
-    node.start().wait_logged("saved and verified a backup")
-    assert warning not in node.log_tail(99)
-    wipe(node)
-    node.more_arguments = []
-    node.start().wait_logged(warning)
+@pytest.mark.parametrize("option", ["--import-etcd-data", "--backup-dir=backups"])
+def test_a_lone_member_founds_no_empty_cluster_against_evidence(binary: str, tmp_path: Path, option: str) -> None:
+    (tmp_path / "backups").mkdir()
+    (tmp_path / "backups/backup-20261230T092654Z-690747559ad309d3-1.db").touch()
+    urls = ["--listen-client-urls=http://127.0.0.1:0", "--listen-peer-urls=http://127.0.0.1:0"]
+    command = [binary, option, *urls, "--initial-advertise-peer-urls=http://localhost:2380"]
+    for more in (["--check-config"], []):
+        done = subprocess.run([*command, *more], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode == 1 and "founds no empty" in done.stdout + done.stderr
+
+
+def test_one_founder_with_backups_stops_an_empty_cluster_and_nothing_else(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    cluster = make_cluster(3, start=False)
+    first, second, _ = cluster.nodes
+    second.more_arguments = often(tmp_path)
+    V3(cluster.start().nodes[0]).put("k", "v")
+    wait_for_more(tmp_path, 2)
+    wipe(second)
+    assert V3(second.start().wait_healthy(60)).get("k") == "v"
+    for node in cluster.nodes:
+        node.kill()
+    for node in cluster.nodes:
+        wipe(node)
+    for node in cluster.nodes:
+        node.start()
+    second.wait_logged("--backup-dir has backups of an earlier cluster")
+    first.wait_logged("n2 is meant to have the data")
+    assert not any((node.data_dir / "identity").exists() for node in cluster.nodes)
+    first.kill()
+    first.more_arguments = [f"--restore-from={tmp_path}"]
+    first.start()
+    assert [V3(node.wait_healthy(60)).get("k") for node in cluster.nodes] == ["v"] * 3
 
 
 def test_the_check_reads_what_the_start_would_read(make_cluster: MakeCluster, tmp_path: Path) -> None:

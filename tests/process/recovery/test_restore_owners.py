@@ -1,5 +1,6 @@
-"""The owners and modes of the files that `snapshot restore` writes."""
+"""The owners and modes of the files that restores, other commands and starts write into a data directory."""
 
+import itertools
 import os
 import shutil
 import stat
@@ -10,6 +11,7 @@ from pathlib import Path
 import pytest
 from cluster import Cluster, Node
 from command_line import Cli
+from disasters import cli_of
 from v3 import V3
 
 USER, GROUP = 1234, 4321
@@ -58,6 +60,22 @@ def test_root_restores_for_the_owner_of_the_directory(node: Node) -> None:
 
 
 @needs_root
+def test_a_start_and_commands_of_root_leave_only_files_of_the_owner(node: Node) -> None:
+    """Only root can reach the directory and read the backup."""
+    os.chown(node.data_dir, USER, GROUP)
+    node.cluster.base.chmod(0o700)
+    node.more_arguments = [f"--restore-from={node.cluster.base}/backup.db"]
+    node.start().wait_healthy(60).kill()
+    assert owners_below(node.data_dir) == {(USER, GROUP)}
+    for command in (["recover", "--drill"], ["mark-directory", "--undo"]):
+        cli_of(node).ok(*command, "--yes", f"--data-dir={node.data_dir}")
+        assert owners_below(node.data_dir) == {(USER, GROUP)}
+    assert restore(node, "--replace")[0] == 0 and owners_below(node.data_dir) == {(USER, GROUP)}
+    node.more_arguments = []
+    check_user_can_start(node)
+
+
+@needs_root
 def test_a_directory_of_root_is_explained(node: Node) -> None:
     node.data_dir.rmdir()
     advice = restore(node)[1].splitlines()[-1].partition("USER: ")[2]
@@ -72,11 +90,12 @@ def test_links_and_other_files_keep_their_owner(node: Node, tmp_path: Path) -> N
     precious.write_text("of root")
     (node.data_dir / "notes").write_text("of root")
     (node.data_dir / "elsewhere").symlink_to(tmp_path)
-    for name, link in (("LOCK", Path.symlink_to), ("identity.part", Path.symlink_to), ("LOCK", Path.hardlink_to)):
+    for name, link in itertools.product(("LOCK", "identity.part", "known-peers"), (Path.symlink_to, Path.hardlink_to)):
         link(node.data_dir / name, precious)
-        code, _, error = restore(node)
-        assert code == 1 and "is a link in the directory of another user" in error
-        subprocess.run(error.split("`")[1].split(), check=True)
+        for code, _, error in (restore(node), cli_of(node)("recover", f"--data-dir={node.data_dir}")):
+            assert code == 1 and "is a link in the directory of another user" in error
+        assert node.start().wait_ended_by_itself(30) == 1 and "is a link in the directory" in node.log_tail(1)
+        (node.data_dir / name).unlink()
     assert restore(node)[0] == 0
     assert precious.read_text() == "of root"
     assert [path.stat().st_uid for path in (precious, tmp_path, node.data_dir / "notes")] == [0, 0, 0]

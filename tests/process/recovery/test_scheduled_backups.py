@@ -59,13 +59,14 @@ def test_each_member_fills_its_own_directory_but_not_without_a_quorum(
     wait_for_more(tmp_path / survivor.name, 2)
 
 
-def test_a_new_empty_cluster_keeps_the_backups_of_the_lost_one(make_cluster: MakeCluster, tmp_path: Path) -> None:
+def test_a_restored_cluster_keeps_the_backups_of_the_lost_one(make_cluster: MakeCluster, tmp_path: Path) -> None:
     node = make_cluster(1, *often(tmp_path, keep=1)).nodes[0]
     wait_for_more(tmp_path, 1)
     node.kill()
     (tmp_path / "nightly.db").write_text("of another program")
     before = {path: path.read_bytes() for path in tmp_path.glob("*.db")}
     shutil.rmtree(node.data_dir)
+    node.more_arguments = [f"--restore-from={tmp_path}"]
     new_id = node.start().wait_healthy().read("/").headers["X-Etcd-Cluster-Id"]
     wait_for_more(tmp_path, 3, new_id)
     assert {path: path.read_bytes() for path in before} == before

@@ -321,7 +321,8 @@ def test_the_audit_log_has_no_values_or_secrets(make_cluster: Any, tmp_path: pat
     ]
     logs = rotated.read_text() + path.read_text() + node.log_path.read_text()
     assert [secret for secret in ("hidden", "team-password", "$2b$", token) if secret in logs] == []
-    assert not any(b"team-password" in file.read_bytes() for file in node.data_dir.rglob("*") if file.is_file())
+    files = [file for file in node.data_dir.rglob("*") if file.is_file() and not file.is_symlink()]
+    assert not any(b"team-password" in file.read_bytes() for file in files)
 
 
 def test_the_audit_log_counts_lines_that_it_could_not_write(make_cluster: Any, tmp_path: pathlib.Path) -> None:

@@ -155,8 +155,13 @@ def open_umask() -> Iterator[None]:
     os.umask(before)
 
 
+def entries_in(directory: pathlib.Path) -> list[pathlib.Path]:
+    """Leaves out the marker that stops etcd, which is a link to a file of the kernel."""
+    return [path for path in (directory, *directory.rglob("*")) if not path.is_symlink()]
+
+
 def open_to_others(*directories: pathlib.Path) -> list[pathlib.Path]:
-    paths = [path for directory in directories for path in (directory, *directory.rglob("*"))]
+    paths = [path for directory in directories for path in entries_in(directory)]
     return [path for path in paths if path.stat().st_mode & 0o077]
 
 
@@ -171,7 +176,7 @@ def test_data_and_backups_are_private(make_cluster: Any, binary: str, tmp_path: 
 
     # An earlier release or Kubernetes' fsGroup leaves such modes. The other file shows that the directory is shared.
     (backups / "notes").touch()
-    for path in (node.data_dir, *node.data_dir.rglob("*"), backups, backup):
+    for path in (*entries_in(node.data_dir), backups, backup):
         path.chmod(0o2770 if path.is_dir() else 0o660)
     node.start().wait_healthy().terminate()
     assert open_to_others(node.data_dir, backups) == [backups, backups / "notes"]
@@ -187,5 +192,5 @@ def test_the_group_may_read_old_and_new_files_on_request(make_cluster: Any, tmp_
     node.start(umask=0o077).wait_healthy().put("/k", "v")
     wait_for("a backup", lambda: next(backups.glob("*.db"), None), 60)
     node.terminate()
-    for path in (node.data_dir, *node.data_dir.rglob("*"), backups, *backups.rglob("*")):
+    for path in (*entries_in(node.data_dir), *entries_in(backups)):
         assert stat.S_IMODE(path.stat().st_mode) == (0o750 if path.is_dir() else 0o640), path

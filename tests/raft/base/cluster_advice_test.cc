@@ -68,7 +68,7 @@ TEST(ClusterAdvice, EachStateOfTheMembersHasItsStep) {
       {"V R R", kFinishRestore, "move the data directory of b and c away. Keep it"},
       {"V R -", kFinishRestore, "restore, stop a and c, move"},
       {"V R -", kFinishRestore, "of b away, and start the members that do not answer"},
-      {"O R E", kFinishRestore, "restore the same file there"},
+      {"O R E", kFinishRestore, "That loses all writes since the backup"},
       {"V I I", kFinishRestore, "cluster's, stop a, and"},
       {"V I I", kFinishRestore, "move the folder member/ away at b and c"},
       {"E R R", kFinishRestore, "The log of b and c says why"},
