@@ -152,6 +152,7 @@ const std::vector<std::string_view> kNotPure = {
     "raft/base/check.cc",                  // prints a message before it aborts
     "server/coordination/transport/",      // has the sockets
     "server/training/calls/job_log.cc",          // logs the events of jobs
+    "storage/auth/rights_cache.",               // is shared by the policies of all threads
     "server/node/requests/published_policy.h",  // shares the policy with the net loops
     "server/training/calls/store_replies.cc",    // logs refused requests
 };

@@ -113,7 +113,7 @@ Status AccessRules::check(const etcdserverpb::LeaseTimeToLiveRequest& request) c
   RALLY_RETURN_IF_ERROR(policy_.check_user(caller_));
   const auto* keys = machine_.v3().lessor().find_keys(request.id());
   return allow_if(!request.keys() || keys == nullptr ||
-                  policy_.principals.at(caller_).user->rights->read.covers_all(*keys));
+                  policy_.rights_of(*policy_.principals.at(caller_).user)->read.covers_all(*keys));
 }
 
 Status AccessRules::check_lease(int64_t id) const {
@@ -121,7 +121,8 @@ Status AccessRules::check_lease(int64_t id) const {
   RALLY_RETURN_IF_ERROR(policy_.check_user(caller_));
   const auth::User& user = *policy_.principals.at(caller_).user;
   const lease::Lessor& lessor = machine_.v3().lessor();
-  if (const auto* keys = lessor.find_keys(id)) return allow_if(user.rights->write.covers_all(*keys));
+  if (const auto* keys = lessor.find_keys(id))
+    return allow_if(policy_.rights_of(user)->write.covers_all(*keys));
   // Without this rule, another user could attach a key first and so lock the owner out.
   const auto lease = lessor.find(id);
   return allow_if(!lease || lease->owner == 0 || auth::Caller{lease->owner} == user.id);

@@ -47,7 +47,7 @@ void add_user_limits(const StateMachine& machine, std::vector<LimitUse>& limits)
   if (!machine.auth().policy().enabled || machine.cluster_version() < since::kQuotas) return;
   int64_t leases = 0, tokens = 0;
   for (const auto& [name, user] : machine.auth().policy().users)
-    if (!user->rights->is_root)
+    if (!user->is_root)
       leases = std::max<int64_t>(leases, machine.v3().lessor().count_of(static_cast<uint64_t>(user->id)));
   std::map<auth::Caller, int64_t> tokens_by_user;
   for (const auto& [id, lifetime] : machine.auth().lifetimes())
@@ -94,7 +94,8 @@ bool may_see_limit(const auth::Policy& policy, auth::Caller caller, const LimitU
   if (principal == nullptr || !limit.prefix) return false;
   if (!principal->run.empty())
     return (std::string(auth::kJobsPrefix) + principal->run).starts_with(*limit.prefix);
-  const auto readable = principal->user->rights->read.first_from(*limit.prefix);
+  const auto rights = policy.rights_of(*principal->user);
+  const auto readable = rights->read.first_from(*limit.prefix);
   return readable && readable->starts_with(*limit.prefix);
 }
 

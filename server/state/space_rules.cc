@@ -40,7 +40,7 @@ SpaceRules::SpaceRules(const StateMachine& machine, const pb::Command& command)
 const auth::User* SpaceRules::restricted_user() const {
   const auth::Policy& policy = machine_.auth().policy();
   const auth::Principal* principal = policy.enabled ? policy.find(caller_) : nullptr;
-  return principal == nullptr || principal->user->rights->is_root ? nullptr : principal->user.get();
+  return principal == nullptr || principal->user->is_root ? nullptr : principal->user.get();
 }
 
 Status SpaceRules::check_puts(std::span<const etcdserverpb::PutRequest* const> puts) const {

@@ -20,8 +20,6 @@ constexpr uint64_t kKeptAnswerBytes = 512;
 constexpr uint64_t kAnswerPairBytes = 8, kAnswerOperationBytes = 48;
 /// The shortest put in a transaction has 7 bytes, and its pair in an answer has less than 56.
 constexpr uint64_t kRowBytesPerRequestByte = 8;
-/// Of a user, a role or a token without its names.
-constexpr uint64_t kAuthRowBytes = 256;
 
 /// A v3 key stands in its row and in the summary of that row (storage/mvcc/row_summaries.h).
 WriteCost tombstone_cost(std::string_view key) {
@@ -64,20 +62,6 @@ struct AnswerPairs {
   uint64_t bytes = 0;
   uint64_t operations = 0;
 };
-
-uint64_t policy_bytes(const auth::Policy& policy) {
-  uint64_t bytes = 0;
-  for (const auto& [name, user] : policy.users) {
-    bytes += kAuthRowBytes + 2 * name.size() + user->password_hash.size();
-    for (const std::string& role : user->roles) bytes += kAnswerPairBytes + role.size();
-  }
-  for (const auto& [name, role] : policy.roles) {
-    bytes += kAuthRowBytes + 2 * name.size();
-    for (const auto& [range, access] : role->permissions)
-      bytes += 2 * kAnswerPairBytes + range.first.size() + range.second.size();
-  }
-  return bytes + policy.principals.size() * WriteCosts::kRowBytes;
-}
 
 }  // namespace
 
@@ -172,7 +156,7 @@ WriteCost WriteCosts::of_v3_write(V3WriteKind kind, std::string_view request, co
     case V3WriteKind::kAuth:
       return add_rows(of_auth(request), Subject::kAuth);
     case V3WriteKind::kRunToken:
-      cost.bytes += kAuthRowBytes + request.size();
+      cost.bytes += auth::kAuthRowBytes + request.size();
       break;
     case V3WriteKind::kAlarm:
     case V3WriteKind::kCompact:
@@ -218,8 +202,10 @@ uint64_t WriteCosts::v3_answer_bytes(V3WriteKind kind, std::string_view request)
 /// One change can write every user again, and each of several changes can write the same row.
 WriteCost WriteCosts::of_auth(std::string_view request) const {
   const uint64_t changes = parsed_or_empty<pb::AuthCommand>(request).changes_size();
-  const uint64_t added_bytes = 2 * (changes * kAuthRowBytes + request.size());
-  const uint64_t old_bytes = policy_bytes(machine_.auth().policy()) + unapplied(Subject::kAuth).bytes;
+  const uint64_t added_bytes = 2 * (changes * auth::kAuthRowBytes + request.size());
+  const auth::Policy& policy = machine_.auth().policy();
+  const uint64_t old_bytes =
+      policy.row_bytes + policy.principals.size() * kRowBytes + unapplied(Subject::kAuth).bytes;
   return {.bytes = added_bytes + old_bytes, .adds_rows = true, .rare_bytes = old_bytes};
 }
 

@@ -1,5 +1,6 @@
 #include "storage/auth/auth_store.h"
 
+#include "storage/auth/auth_row_keys.h"
 #include "storage/auth/policy_editor.h"
 
 namespace rallypoint::auth {
@@ -14,25 +15,16 @@ Status check_secret(std::string_view secret) {
 
 Status AuthStore::apply(const pb::AuthCommand& command, std::string_view secret, ClusterVersion version) {
   RALLY_RETURN_IF_ERROR(check_secret(secret));
-  Result<Policy> after = edit_policy(policy_, command, secret, version);
-  if (!after.is_ok()) return after.status();
-  const Policy before = std::exchange(policy_, std::move(*after));
-  save_users_and_roles(before);
-  delete_revoked_run_principals(before);
+  Result<PolicyEdit> edit = edit_policy(policy_, command, secret, version);
+  if (!edit.is_ok()) return edit.status();
+  policy_ = std::move(edit->policy);
+  for (const std::string& name : edit->users) outdated_rows_.insert(kUserRows + name);
+  for (const std::string& name : edit->roles) outdated_rows_.insert(kRoleRows + name);
+  for (const Caller id : edit->run_principals)
+    if (policy_.find(id) == nullptr || lifetimes_.at(id).phase == Phase::kPending) delete_run_principal(id);
+  while (!policy_.enabled && !lifetimes_.empty()) delete_run_principal(lifetimes_.begin()->first);
   save_with_next_serial();
   return Status::ok();
-}
-
-void AuthStore::delete_revoked_run_principals(const Policy& before) {
-  std::vector<Caller> revoked;
-  for (const auto& [id, lifetime] : lifetimes_) {
-    const Principal* principal = policy_.find(id);
-    const bool is_valid =
-        policy_.enabled && principal != nullptr &&
-        (lifetime.phase != Phase::kPending || principal->user->login == before.principals.at(id).user->login);
-    if (!is_valid) revoked.push_back(id);
-  }
-  for (const Caller id : revoked) delete_run_principal(id);
 }
 
 Result<Caller> AuthStore::issue_run_principal(Caller caller, const std::string& run, bool is_open,
@@ -42,7 +34,7 @@ Result<Caller> AuthStore::issue_run_principal(Caller caller, const std::string& 
   if (run.empty()) return Status::invalid_argument("rallypoint: the run id is empty");
   if (lifetimes_.contains(caller)) return caller;  // a token cannot extend its own life
   const std::shared_ptr<const User> user = policy_.principals.at(caller).user;
-  for (const Caller id : principals_of(run)) {
+  for (const Caller id : policy_.principals_of_run(run)) {
     const Lifetime& lifetime = lifetimes_.at(id);
     if (lifetime.user != user->id || lifetime.phase == Phase::kEnding) continue;
     if (lifetime.phase == Phase::kPending) set_phase(id, Phase::kPending, now);
@@ -52,7 +44,8 @@ Result<Caller> AuthStore::issue_run_principal(Caller caller, const std::string& 
     return Status::resource_exhausted(
         "rallypoint: too many runs have tokens (at most " + std::to_string(kRunPrincipalsPerUserMax) +
         " per user and " + std::to_string(kRunPrincipalsMax) + " in all); close runs that are not needed");
-  const Caller id = policy_.add_principal({user, run, std::string(secret)});
+  const Caller id = policy_.new_id();
+  policy_.add_run_principal(id, {user, run, std::string(secret)});
   track(id, {run, user->id});
   set_phase(id, is_open ? Phase::kActive : Phase::kPending, now);
   save_with_next_serial();
@@ -60,7 +53,7 @@ Result<Caller> AuthStore::issue_run_principal(Caller caller, const std::string& 
 }
 
 void AuthStore::follow_run(std::string_view run, bool is_open, Instant now) {
-  for (const Caller id : principals_of(run)) {
+  for (const Caller id : policy_.principals_of_run(run)) {
     const Phase phase = lifetimes_.at(id).phase;
     if (phase == Phase::kPending && is_open) set_phase(id, Phase::kActive, now);
     if (phase == Phase::kActive && !is_open) set_phase(id, Phase::kEnding, now);
@@ -69,7 +62,7 @@ void AuthStore::follow_run(std::string_view run, bool is_open, Instant now) {
 }
 
 void AuthStore::end_pending(std::string_view run, Instant issued_before, Instant now) {
-  for (const Caller id : principals_of(run))
+  for (const Caller id : policy_.principals_of_run(run))
     if (const Lifetime& lifetime = lifetimes_.at(id);
         lifetime.phase == Phase::kPending && lifetime.ends - kPendingFor < issued_before)
       set_phase(id, Phase::kEnding, now);
@@ -90,17 +83,8 @@ bool AuthStore::is_ending(Caller caller) const {
   return it != lifetimes_.end() && it->second.phase == Phase::kEnding;
 }
 
-std::vector<Caller> AuthStore::principals_of(std::string_view run) const {
-  std::vector<Caller> ids;
-  for (auto it = by_run_.lower_bound({std::string(run), Caller::kAnonymous});
-       it != by_run_.end() && it->first == run; ++it)
-    ids.push_back(it->second);
-  return ids;
-}
-
 void AuthStore::track(Caller id, const Lifetime& lifetime) {
   lifetimes_[id] = lifetime;
-  by_run_.emplace(lifetime.run, id);
   if (lifetime.phase != Phase::kActive) deadlines_.emplace(lifetime.ends, id);
   ++count_by_user_[lifetime.user];
 }
@@ -119,11 +103,10 @@ void AuthStore::set_phase(Caller id, Phase phase, Instant now) {
 
 void AuthStore::delete_run_principal(Caller id) {
   const Lifetime& lifetime = lifetimes_.at(id);
-  by_run_.erase({lifetime.run, id});
   deadlines_.erase({lifetime.ends, id});
   if (--count_by_user_[lifetime.user] == 0) count_by_user_.erase(lifetime.user);
   lifetimes_.erase(id);
-  policy_.principals.erase(id);
+  policy_.erase_run_principal(id);
   save_run_principal(id);
   save_with_next_serial();
 }

@@ -73,17 +73,15 @@ class AuthStore {
 
   [[nodiscard]] const Policy& policy() const { return policy_; }
   [[nodiscard]] const std::map<Caller, Lifetime>& lifetimes() const { return lifetimes_; }
-  void collect_changes(storage::WriteBatch& batch) { batch.append(std::exchange(changes_, {})); }
+  void collect_changes(storage::WriteBatch& batch);
   /// 0 for a store that was never changed.
-  [[nodiscard]] uint64_t digest() const { return digest_; }
+  [[nodiscard]] uint64_t digest() const;
 
  private:
   // auth_store.cc
   void track(Caller id, const Lifetime& lifetime);
   void set_phase(Caller id, Phase phase, Instant now);
   void delete_run_principal(Caller id);
-  void delete_revoked_run_principals(const Policy& before);
-  [[nodiscard]] std::vector<Caller> principals_of(std::string_view run) const;
 
   // auth_store_rows.cc. The load functions return false for a malformed row.
   bool load_meta(const std::string& value);
@@ -91,7 +89,8 @@ class AuthStore {
   bool load_user(const std::string& value);
   bool load_run_principal(const std::string& value);
   void save_with_next_serial();
-  void save_users_and_roles(const Policy& before);
+  /// Returns what the row of a user or role is now, or nothing if that is deleted.
+  [[nodiscard]] std::optional<std::string> encode_row(std::string_view key) const;
   /// Erases the row if the principal is gone.
   void save_run_principal(Caller id);
   void put_row(const std::string& key, std::string value);
@@ -99,11 +98,13 @@ class AuthStore {
   void hash_row(const std::string& key, std::string_view value);
 
   Policy policy_;
-  std::map<Caller, Lifetime> lifetimes_;  ///< of the principals of runs; the next three are its indexes
-  std::set<std::pair<std::string, Caller>> by_run_;
+  std::map<Caller, Lifetime> lifetimes_;  ///< of the principals of runs; the next two are its indexes
   std::set<std::pair<Instant, Caller>> deadlines_;
   std::map<Caller, size_t> count_by_user_;
   storage::WriteBatch changes_;
+  /// The keys of the users and roles that have changed, but are not in changes_ or row_hashes_ yet. A row can
+  /// have thousands of permissions or roles, so it is encoded once for all changes of a batch.
+  std::set<std::string> outdated_rows_;
   std::map<std::string, uint64_t> row_hashes_;
   uint64_t digest_ = 0;  ///< the sum of row_hashes_
 };

@@ -1,35 +1,44 @@
 // How the AuthStore reads and writes its rows.
 #include "raft/base/crc32c.h"
+#include "raft/base/yield.h"
 #include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_rows.pb.h"
 #include "storage/auth/auth_store.h"
-#include "storage/auth/policy_editor.h"
 #include "storage/etcd_api/auth.pb.h"
 
 namespace rallypoint::auth {
 namespace {
 
-std::string encode_role(const std::string& name, const Role& role) {
-  authpb::Role row;
-  row.set_name(name);
+/// Protobuf merges concatenated messages, so one small message serves for all permissions.
+std::string encode_role(std::string_view name, const Role& role) {
+  authpb::Role part;
+  part.set_name(std::string(name));
+  std::string row = part.SerializeAsString();
+  part.clear_name();
+  authpb::Permission& permission = *part.add_keypermission();
   for (const auto& [range, access] : role.permissions) {
-    authpb::Permission& permission = *row.add_keypermission();
+    yield_point();
     permission.set_permtype(static_cast<authpb::Permission::Type>(access));
     permission.set_key(range.first);
     permission.set_range_end(range.second);
+    part.AppendToString(&row);
   }
-  return row.SerializeAsString();
+  return row;
 }
 
-std::string encode_user(const User& user, const Policy& policy) {
+std::string encode_user(const User& user) {
   pb::AuthUser row;
   row.set_name(user.name);
   row.set_password_hash(user.password_hash);
   for (const std::string& role : user.roles) row.add_roles(role);
   row.set_id(static_cast<uint64_t>(user.id));
   row.set_login(static_cast<uint64_t>(user.login));
-  row.set_secret(policy.principals.at(user.login).secret);
+  row.set_secret(user.login_secret);
   return row.SerializeAsString();
+}
+
+uint64_t hash_of_auth_row(std::string_view key, std::string_view value) {
+  return crc32c(crc32c(0, key), value);
 }
 
 }  // namespace
@@ -47,7 +56,6 @@ Status AuthStore::load(const storage::EngineView& view) {
   // Without the meta row, authentication would be off.
   if (!is_intact || (!row_hashes_.empty() && policy_.serial == 0))
     return Status::data_loss("a row of the users and roles is malformed or missing");
-  complete_policy(policy_);
   return Status::ok();
 }
 
@@ -65,13 +73,12 @@ bool AuthStore::load_meta(const std::string& value) {
 bool AuthStore::load_role(const std::string& value) {
   authpb::Role row;
   if (!row.ParseFromString(value)) return false;
-  auto role = std::make_shared<Role>();
+  Role role;
   for (const authpb::Permission& permission : row.keypermission()) {
     if (!authpb::Permission::Type_IsValid(permission.permtype())) return false;
-    role->permissions[{permission.key(), permission.range_end()}] =
-        static_cast<Access>(permission.permtype());
+    role.put({permission.key(), permission.range_end()}, static_cast<Access>(permission.permtype()));
   }
-  policy_.roles[row.name()] = std::move(role);
+  policy_.put_role(row.name(), std::move(role));
   return true;
 }
 
@@ -79,14 +86,8 @@ bool AuthStore::load_user(const std::string& value) {
   pb::AuthUser row;
   if (!row.ParseFromString(value) || Caller{row.id()} < Caller::kFirstPrincipal || row.login() <= row.id())
     return false;
-  const auto user = std::make_shared<User>(User{row.name(),
-                                                row.password_hash(),
-                                                {row.roles().begin(), row.roles().end()},
-                                                Caller{row.id()},
-                                                Caller{row.login()}});
-  policy_.users[user->name] = user;
-  policy_.principals[user->id] = {user, {}, {}};
-  policy_.principals[user->login] = {user, {}, row.secret()};
+  policy_.put_user({row.name(), row.password_hash(), Caller{row.id()}, Caller{row.login()}, row.secret()});
+  for (const std::string& role : row.roles()) policy_.grant_role(row.name(), role);
   return true;
 }
 
@@ -95,7 +96,7 @@ bool AuthStore::load_run_principal(const std::string& value) {
   if (!row.ParseFromString(value) || row.run().empty() || row.id() <= row.user()) return false;
   const Principal* owner = policy_.find(Caller{row.user()});
   if (owner == nullptr) return false;
-  policy_.principals[Caller{row.id()}] = {owner->user, row.run(), row.secret()};
+  policy_.add_run_principal(Caller{row.id()}, {owner->user, row.run(), row.secret()});
   track(Caller{row.id()},
         {row.run(), owner->user->id, static_cast<Phase>(row.phase()), Instant{row.ends_us()}});
   return true;
@@ -111,16 +112,34 @@ void AuthStore::save_with_next_serial() {
   put_row(kMetaRow, row.SerializeAsString());
 }
 
-void AuthStore::save_users_and_roles(const Policy& before) {
-  for (const auto& [name, user] : before.users)
-    if (!policy_.users.contains(name)) erase_row(kUserRows + name);
-  for (const auto& [name, user] : policy_.users)
-    if (before.find_user(name) != user.get()) put_row(kUserRows + name, encode_user(*user, policy_));
-  for (const auto& [name, role] : before.roles)
-    if (!policy_.roles.contains(name)) erase_row(kRoleRows + name);
-  for (const auto& [name, role] : policy_.roles)
-    if (!before.roles.contains(name) || before.roles.at(name) != role)
-      put_row(kRoleRows + name, encode_role(name, *role));
+std::optional<std::string> AuthStore::encode_row(std::string_view key) const {
+  yield_point();
+  if (key.starts_with(kUserRows)) {
+    const User* user = policy_.find_user(key.substr(std::string_view(kUserRows).size()));
+    return user == nullptr ? std::nullopt : std::optional(encode_user(*user));
+  }
+  const std::string_view name = key.substr(std::string_view(kRoleRows).size());
+  const Role* role = policy_.find_role(name);
+  return role == nullptr ? std::nullopt : std::optional(encode_role(name, *role));
+}
+
+void AuthStore::collect_changes(storage::WriteBatch& batch) {
+  for (const std::string& key : std::exchange(outdated_rows_, {})) {
+    if (std::optional<std::string> value = encode_row(key))
+      put_row(key, std::move(*value));
+    else if (row_hashes_.contains(key))
+      erase_row(key);
+  }
+  batch.append(std::exchange(changes_, {}));
+}
+
+uint64_t AuthStore::digest() const {
+  uint64_t sum = digest_;
+  for (const std::string& key : outdated_rows_) {
+    if (const auto old = row_hashes_.find(key); old != row_hashes_.end()) sum -= old->second;
+    if (const std::optional<std::string> value = encode_row(key)) sum += hash_of_auth_row(key, *value);
+  }
+  return sum;
 }
 
 void AuthStore::save_run_principal(Caller id) {
@@ -149,7 +168,7 @@ void AuthStore::erase_row(const std::string& key) {
 }
 
 void AuthStore::hash_row(const std::string& key, std::string_view value) {
-  const uint64_t hash = crc32c(crc32c(0, key), value);
+  const uint64_t hash = hash_of_auth_row(key, value);
   digest_ += hash - std::exchange(row_hashes_[key], hash);
 }
 

@@ -5,10 +5,12 @@
 namespace rallypoint::auth {
 namespace {
 
-bool rights_cover(const Rights& rights, Access access, std::string_view key, std::string_view end) {
-  if (rights.is_root) return true;
-  return (access == Access::kWrite || rights.read.covers(key, end)) &&
-         (access == Access::kRead || rights.write.covers(key, end));
+bool rights_cover(const Policy& policy, const User& user, Access access, std::string_view key,
+                  std::string_view end) {
+  if (user.is_root) return true;
+  const std::shared_ptr<const Rights> rights = policy.rights_of(user);
+  return (access == Access::kWrite || rights->read.covers(key, end)) &&
+         (access == Access::kRead || rights->write.covers(key, end));
 }
 
 template <class Rule>
@@ -24,7 +26,7 @@ Status check_rule(const Policy& policy, Caller caller, const Rule& rule) {
 }
 
 bool is_root_principal(const Principal& principal) {
-  return principal.run.empty() && principal.user->rights->is_root;
+  return principal.run.empty() && principal.user->is_root;
 }
 
 }  // namespace
@@ -34,18 +36,19 @@ bool Principal::is_of(std::string_view run_name, std::string_view user_name) con
          (user_name.empty() || user->name == user_name);
 }
 
-Caller Policy::add_principal(Principal principal) {
-  return principals.emplace(Caller{next_principal++}, std::move(principal)).first->first;
-}
-
 const Principal* Policy::find(Caller caller) const {
-  const auto it = principals.find(caller);
-  return it == principals.end() ? nullptr : &it->second;
+  const auto* entry = principals.find(caller);
+  return entry == nullptr ? nullptr : &entry->second;
 }
 
 const User* Policy::find_user(std::string_view name) const {
-  const auto it = users.find(name);
-  return it == users.end() ? nullptr : it->second.get();
+  const auto* entry = users.find(name);
+  return entry == nullptr ? nullptr : entry->second.get();
+}
+
+const Role* Policy::find_role(std::string_view name) const {
+  const auto* entry = roles.find(name);
+  return entry == nullptr ? nullptr : entry->second.get();
 }
 
 uint64_t Policy::owner_of(Caller caller) const {
@@ -57,7 +60,7 @@ uint64_t Policy::owner_of(Caller caller) const {
 uint64_t Policy::user_id_of(Caller caller) const {
   const Principal* principal = enabled ? find(caller) : nullptr;
   // Root may make tokens for the runs of several teams.
-  if (principal == nullptr || principal->user->rights->is_root) return owner_of(caller);
+  if (principal == nullptr || principal->user->is_root) return owner_of(caller);
   return static_cast<uint64_t>(principal->user->id);
 }
 
@@ -85,14 +88,14 @@ bool Policy::allows_everything(Caller caller) const {
 
 Status Policy::check_range(Caller caller, Access access, std::string_view key, std::string_view end) const {
   return check_rule(*this, caller, [&](const Principal& principal) {
-    return principal.run.empty() && rights_cover(*principal.user->rights, access, key, end);
+    return principal.run.empty() && rights_cover(*this, *principal.user, access, key, end);
   });
 }
 
 Status Policy::check_run(Caller caller, Access access, std::string_view run) const {
   return check_rule(*this, caller, [&](const Principal& principal) {
     if (!principal.run.empty() && principal.run != run) return false;
-    return rights_cover(*principal.user->rights, access, std::string(kJobsPrefix).append(run), {});
+    return rights_cover(*this, *principal.user, access, std::string(kJobsPrefix).append(run), {});
   });
 }
 

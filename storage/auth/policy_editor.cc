@@ -32,9 +32,9 @@ Status check_name(const std::string& kind, const std::string& name) {
 
 class PolicyEditor {
  public:
-  PolicyEditor(Policy& policy, std::string_view secret, const pb::AuthCommand& command,
+  PolicyEditor(PolicyEdit& edit, std::string_view secret, const pb::AuthCommand& command,
                ClusterVersion version)
-      : policy_(policy), secret_(secret), command_(command), version_(version) {}
+      : edit_(edit), policy_(edit.policy), secret_(secret), command_(command), version_(version) {}
 
   Status apply(const pb::AuthChange& change) {
     if (version_ >= since::kPermissionBits && (change.granted_bits() | change.revoked_bits()) != 0)
@@ -88,68 +88,77 @@ class PolicyEditor {
     RALLY_RETURN_IF_ERROR(check_name("user", request.name()));
     if (policy_.users.contains(request.name())) return Status::of(Reason::kUserExists);
     if (policy_.users.size() >= kUsersMax) return limit_reached(kUsersMax, "users");
-    const auto user = std::make_shared<User>();
-    user->name = request.name();
-    if (!request.options().no_password()) user->password_hash = request.hashedpassword();
-    user->id = policy_.add_principal({user, {}, {}});
-    user->login = policy_.add_principal({user, {}, secret_});
-    policy_.users[user->name] = user;
-    return count_revision();
+    const Caller id = policy_.new_id(), login = policy_.new_id();
+    const std::string hash = request.options().no_password() ? "" : request.hashedpassword();
+    policy_.put_user({request.name(), hash, id, login, secret_});
+    return user_changed(request.name());
   }
 
   Status delete_user(const std::string& name) {
     if (policy_.enabled && name == kRoot) return invalid_management();
-    if (policy_.users.erase(name) == 0) return user_not_found();
-    std::erase_if(policy_.principals, [&](const auto& entry) { return entry.second.user->name == name; });
-    return count_revision();
+    const User* user = policy_.find_user(name);
+    if (user == nullptr) return user_not_found();
+    for (const Caller id : policy_.run_principals_of(*user)) edit_.run_principals.insert(id);
+    policy_.erase_user(name);
+    return user_changed(name);
   }
 
   Status change_password(const etcdserverpb::AuthUserChangePasswordRequest& request) {
-    const auto user = edit_user(request.name());
-    if (!user) return user_not_found();
-    const bool is_first_password = user->password_hash.empty() && !request.hashedpassword().empty();
+    const User* old = policy_.find_user(request.name());
+    if (old == nullptr) return user_not_found();
+    const bool is_first_password = old->password_hash.empty() && !request.hashedpassword().empty();
     if (version_ >= since::kCertificateUsers && is_first_password && !command_.is_from_file())
       return Status::failed_precondition(
           "rallypoint: this user was added with --no-password and can only use a certificate; to give it a "
           "password, delete it and add it again");
-    user->password_hash = request.hashedpassword();
-    policy_.principals.erase(user->login);
-    user->login = policy_.add_principal({user, {}, secret_});
-    return count_revision();
+    User user = *old;
+    user.password_hash = request.hashedpassword();
+    user.login = policy_.new_id();
+    user.login_secret = secret_;
+    for (const Caller id : policy_.run_principals_of(user)) edit_.run_principals.insert(id);
+    policy_.put_user(std::move(user));
+    return user_changed(request.name());
   }
 
   Status grant_role(const std::string& name, const std::string& role) {
-    const auto user = edit_user(name);
-    if (!user) return user_not_found();
+    const User* user = policy_.find_user(name);
+    if (user == nullptr) return user_not_found();
     if (role != kRoot && !policy_.roles.contains(role) && !command_.allow_missing_role())
       return role_not_found();
     RALLY_RETURN_IF_ERROR(check_name("role", role));
-    if (!user->roles.insert(role).second) return Status::ok();
-    return user->roles.size() > kRolesMax ? limit_reached(kRolesMax, "roles") : count_revision();
+    if (user->roles.contains(role)) return Status::ok();
+    if (user->roles.size() >= kRolesMax) return limit_reached(kRolesMax, "roles");
+    policy_.grant_role(name, role);
+    return user_changed(name);
   }
 
   Status revoke_role(const std::string& name, const std::string& role) {
     if (policy_.enabled && name == kRoot && role == kRoot) return invalid_management();
-    const auto user = edit_user(name);
-    if (!user) return user_not_found();
-    if (user->roles.erase(role) == 0) return Status::of(Reason::kRoleNotGranted);
-    return count_revision();
+    const User* user = policy_.find_user(name);
+    if (user == nullptr) return user_not_found();
+    if (!user->roles.contains(role)) return Status::of(Reason::kRoleNotGranted);
+    policy_.revoke_role(name, role);
+    return user_changed(name);
   }
 
   Status add_role(const std::string& name) {
     RALLY_RETURN_IF_ERROR(check_name("role", name));
     if (policy_.roles.contains(name)) return Status::of(Reason::kRoleExists);
     if (policy_.roles.size() >= kRolesMax) return limit_reached(kRolesMax, "roles");
-    policy_.roles[name] = std::make_shared<Role>();
-    return count_revision();
+    policy_.put_role(name, {});
+    return role_changed(name);
   }
 
   Status delete_role(const std::string& role) {
     if (policy_.enabled && role == kRoot) return invalid_management();
-    if (policy_.roles.erase(role) == 0) return role_not_found();
-    for (const auto& [name, user] : policy_.users)
-      if (user->roles.contains(role)) edit_user(name)->roles.erase(role);
-    return count_revision();
+    if (!policy_.roles.contains(role)) return role_not_found();
+    policy_.erase_role(role);
+    for (const std::string& name : policy_.holders_of(role)) {
+      yield_point();
+      policy_.revoke_role(name, role);
+      edit_.users.insert(name);
+    }
+    return role_changed(role);
   }
 
   Status grant_permission(const etcdserverpb::AuthRoleGrantPermissionRequest& request) {
@@ -158,16 +167,12 @@ class PolicyEditor {
     if (!has_keys(permission.key(), permission.range_end()) ||
         !authpb::Permission::Type_IsValid(permission.permtype()))
       return invalid_management();
-    const auto role = edit_role(request.name());
-    if (!role) return role_not_found();
-    return put_permission(*role, {permission.key(), permission.range_end()},
+    return put_permission(request.name(), {permission.key(), permission.range_end()},
                           static_cast<Access>(permission.permtype()));
   }
 
   Status revoke_permission(const etcdserverpb::AuthRoleRevokePermissionRequest& request) {
-    const auto role = edit_role(request.role());
-    if (!role) return role_not_found();
-    return erase_permission(*role, {request.key(), request.range_end()});
+    return erase_permission(request.role(), {request.key(), request.range_end()});
   }
 
   /// Other changes may have come between the request and this entry, and they must stay in force.
@@ -177,26 +182,33 @@ class PolicyEditor {
     const auto& revoke = change.role_revoke_permission();
     const std::pair range = is_grant ? std::pair(grant.perm().key(), grant.perm().range_end())
                                      : std::pair(revoke.key(), revoke.range_end());
-    const auto role = edit_role(is_grant ? grant.name() : revoke.role());
-    if (!role) return role_not_found();
-    const auto held = role->permissions.find(range);
-    const uint32_t held_bits = held == role->permissions.end() ? 0 : static_cast<uint32_t>(held->second) + 1;
+    const std::string& name = is_grant ? grant.name() : revoke.role();
+    const Role* role = policy_.find_role(name);
+    if (role == nullptr) return role_not_found();
+    const auto* held = role->permissions.find(range);
+    const uint32_t held_bits = held == nullptr ? 0 : static_cast<uint32_t>(held->second) + 1;
     const uint32_t bits = (held_bits | change.granted_bits()) & ~change.revoked_bits() & 3;
-    if (bits == 0) return erase_permission(*role, range);
+    if (bits == 0) return erase_permission(name, range);
     if (!has_keys(range.first, range.second)) return invalid_management();
-    return put_permission(*role, range, static_cast<Access>(bits - 1));
+    return put_permission(name, range, static_cast<Access>(bits - 1));
   }
 
-  Status put_permission(Role& role, const std::pair<std::string, std::string>& range, Access access) {
-    role.permissions[range] = access;
+  Status put_permission(const std::string& name, const KeyRange& range, Access access) {
+    if (!policy_.roles.contains(name)) return role_not_found();
+    Role role = *policy_.roles.at(name);
+    role.put(range, access);
     if (role.permissions.size() > kPermissionsPerRoleMax)
       return limit_reached(kPermissionsPerRoleMax, "permissions per role");
-    return count_revision();
+    policy_.put_role(name, std::move(role));
+    return role_changed(name);
   }
 
-  Status erase_permission(Role& role, const std::pair<std::string, std::string>& range) {
-    if (role.permissions.erase(range) == 0) return Status::of(Reason::kPermissionNotGranted);
-    return count_revision();
+  Status erase_permission(const std::string& name, const KeyRange& range) {
+    if (!policy_.roles.contains(name)) return role_not_found();
+    Role role = *policy_.roles.at(name);
+    if (!role.erase(range)) return Status::of(Reason::kPermissionNotGranted);
+    policy_.put_role(name, std::move(role));
+    return role_changed(name);
   }
 
   /// It does not count as a revision, which would end the JWTs of other services.
@@ -209,38 +221,35 @@ class PolicyEditor {
           .with_reason(Reason::kClusterVersionTooLow);
     if (request.run().empty() && request.user().empty() && request.id() == 0)
       return Status::invalid_argument("rallypoint: name the run, the user or the id of the tokens to revoke");
-    const size_t count = std::erase_if(policy_.principals, [&](const auto& entry) {
-      return (request.id() == 0 || entry.first == Caller{request.id()}) &&
-             entry.second.is_of(request.run(), request.user());
-    });
+    size_t count = 0;
+    for (const Caller id : candidates_of(request)) {
+      const Principal* principal = policy_.find(id);
+      if (principal == nullptr || !principal->is_of(request.run(), request.user())) continue;
+      policy_.erase_run_principal(id);
+      edit_.run_principals.insert(id);
+      ++count;
+    }
     return count != 0
                ? Status::ok()
                : Status::not_found("rallypoint: no token matches; `rallypoint token list` shows the tokens");
   }
 
-  /// Returns an object that no older policy shares, or null if there is none of that name.
-  template <class T>
-  std::shared_ptr<T> unshare(std::map<std::string, std::shared_ptr<const T>, std::less<>>& objects,
-                             const std::string& name) {
-    const auto it = objects.find(name);
-    if (it == objects.end()) return nullptr;
-    if (!copies_.contains(it->second.get())) {
-      it->second = std::make_shared<T>(*it->second);
-      copies_.insert(it->second.get());
-    }
-    return std::const_pointer_cast<T>(it->second);
+  /// The principals that match the most selective field of the request.
+  [[nodiscard]] std::vector<Caller> candidates_of(const pb::RevokeRunTokens& request) const {
+    if (request.id() != 0) return {Caller{request.id()}};
+    if (!request.run().empty()) return policy_.principals_of_run(request.run());
+    const User* user = policy_.find_user(request.user());
+    return user == nullptr ? std::vector<Caller>() : policy_.run_principals_of(*user);
   }
 
-  std::shared_ptr<User> edit_user(const std::string& name) {
-    auto user = unshare(policy_.users, name);
-    if (user) user->rights = nullptr;
-    return user;
+  Status user_changed(const std::string& name) {
+    edit_.users.insert(name);
+    return count_revision();
   }
 
-  std::shared_ptr<Role> edit_role(const std::string& role) {
-    for (const auto& [name, user] : policy_.users)
-      if (user->rights && user->roles.contains(role)) edit_user(name);
-    return unshare(policy_.roles, role);
+  Status role_changed(const std::string& name) {
+    edit_.roles.insert(name);
+    return count_revision();
   }
 
   Status count_revision() {
@@ -248,55 +257,25 @@ class PolicyEditor {
     return Status::ok();
   }
 
+  PolicyEdit& edit_;
   Policy& policy_;
   std::string secret_;
   const pb::AuthCommand& command_;
   ClusterVersion version_;
-  std::set<const void*> copies_;  ///< made by unshare()
 };
-
-std::shared_ptr<const Rights> merge_roles(const Policy& policy, const User& user) {
-  auto rights = std::make_shared<Rights>();
-  rights->is_root = user.roles.contains(kRoot);
-  for (const std::string& name : user.roles) {
-    yield_point();
-    const auto role = policy.roles.find(name);
-    if (role == policy.roles.end()) continue;
-    for (const auto& [range, access] : role->second->permissions) {
-      if (access != Access::kWrite) rights->read.add(range.first, range.second);
-      if (access != Access::kRead) rights->write.add(range.first, range.second);
-    }
-  }
-  return rights;
-}
 
 }  // namespace
 
-Result<Policy> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret,
-                           ClusterVersion version) {
-  Policy after = before;
-  PolicyEditor editor(after, secret, command, version);
+Result<PolicyEdit> edit_policy(const Policy& before, const pb::AuthCommand& command, std::string_view secret,
+                               ClusterVersion version) {
+  PolicyEdit edit;
+  edit.policy = before;
+  PolicyEditor editor(edit, secret, command, version);
   for (const pb::AuthChange& change : command.changes()) {
     yield_point();
     RALLY_RETURN_IF_ERROR(editor.apply(change));
   }
-  complete_policy(after);
-  return after;
-}
-
-void complete_policy(Policy& policy) {
-  std::map<decltype(User::roles), std::shared_ptr<const Rights>> rights_of_roles;
-  for (const auto& [name, user] : policy.users)
-    if (user->rights) rights_of_roles.try_emplace(user->roles, user->rights);
-  for (auto& [name, user] : policy.users) {
-    if (user->rights) continue;
-    std::shared_ptr<const Rights>& rights = rights_of_roles[user->roles];
-    if (!rights) rights = merge_roles(policy, *user);
-    auto completed = std::make_shared<User>(*user);
-    completed->rights = rights;
-    user = std::move(completed);
-  }
-  for (auto& [id, principal] : policy.principals) principal.user = policy.users.at(principal.user->name);
+  return edit;
 }
 
 }  // namespace rallypoint::auth

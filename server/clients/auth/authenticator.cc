@@ -27,11 +27,13 @@ auth::Caller caller_of_certificate(const auth::Policy& policy, std::string_view 
 }
 
 const auth::Role* role_as_shown(const auth::Policy& policy, std::string_view name) {
-  static const auth::Role root{
-      {{std::pair(std::string(), std::string(auth::kOpenEnd)), auth::Access::kReadWrite}}};
-  const auto found = policy.roles.find(name);
-  if (found == policy.roles.end()) return nullptr;
-  return name == auth::kRoot ? &root : found->second.get();
+  static const auth::Role root = [] {
+    auth::Role role;
+    role.put({"", std::string(auth::kOpenEnd)}, auth::Access::kReadWrite);
+    return role;
+  }();
+  const auth::Role* role = policy.find_role(name);
+  return role != nullptr && name == auth::kRoot ? &root : role;
 }
 
 PasswordJob::Done deliver_to(Call call) {

@@ -110,7 +110,8 @@ bool PolicyChange::may_restrict(auth::Caller caller) const {
   if (after.allows_everything(caller)) return false;
   const auth::Principal* was = before.find(caller);
   const auth::Principal* is = after.find(caller);
-  return !before.enabled || was == nullptr || is == nullptr || was->user->rights != is->user->rights;
+  return !before.enabled || was == nullptr || is == nullptr ||
+         !after.has_same_rights(*is->user, before, *was->user);
 }
 
 }  // namespace rallypoint::server

@@ -73,7 +73,9 @@ class LeaseList final : public InspectList<v1::InspectLeasesResponse> {
     const std::optional<lease::Lessor::Info> lease = lessor.find(id);
     if (!lease) return true;
     const auto* keys = lessor.find_keys(id);
-    const bool shows_keys = keys != nullptr && (user == nullptr || user->rights->read.covers_all(*keys));
+    const auth::Policy& policy = context.machine.auth().policy();
+    const bool shows_keys =
+        keys != nullptr && (user == nullptr || policy.rights_of(*user)->read.covers_all(*keys));
     if (user != nullptr && !shows_keys && auth::Caller{lease->owner} != user->id) return true;
     v1::InspectedLease row;
     describe_lease(id, context, row);
@@ -106,12 +108,13 @@ class LockList final : public InspectList<v1::InspectLocksResponse> {
 
   Result<bool> read_slice(const ReadContext& context, const auth::User* user) override {
     const mvcc::LockQueues::Queues& queues = context.machine.v3().keyspace().index().locks().queues();
+    const auto rights = user == nullptr ? nullptr : context.machine.auth().policy().rights_of(*user);
     auto it = queues.lower_bound(position_);
     for (size_t steps = 0; it != queues.end() && it->first.starts_with(prefix_); ++steps) {
       if (steps == kPerSlice) return position_ = it->first, false;
-      if (user != nullptr && !may_read(user->rights->read, it->first)) {
+      if (rights != nullptr && !may_read(rights->read, it->first)) {
         const std::string after = it->first + '\0';
-        const std::optional<std::string_view> first = user->rights->read.first_from(after);
+        const std::optional<std::string_view> first = rights->read.first_from(after);
         it = first ? queues.lower_bound(*first) : queues.end();
         continue;
       }

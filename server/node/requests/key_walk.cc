@@ -73,7 +73,8 @@ KeyChild KeyWalk::child_of(const WalkedKey& key) const {
 }
 
 KeyWalk::End KeyWalk::advance(const StateMachine& machine, const auth::User* user, const Visit& visit) {
-  const auth::RangeSet* readable = user == nullptr ? nullptr : &user->rights->read;
+  const auto rights = user == nullptr ? nullptr : machine.auth().policy().rights_of(*user);
+  const auth::RangeSet* readable = rights == nullptr ? nullptr : &rights->read;
   return is_v2_ ? advance_v2(machine.tree(), readable, visit)
                 : advance_v3(machine.v3().keyspace().index(), readable, visit);
 }

@@ -23,12 +23,12 @@ bool exceeds_allowance(int64_t used, int64_t limit) {
 
 /// A user holds the jobs and stores that the user may write. `by_run` maps names to entries with a use().
 template <class Map>
-bool holds_many(const auth::User& user, const Map& by_run, int64_t SpaceUse::* amount, int64_t limit) {
+bool holds_many(const auth::Rights& rights, const Map& by_run, int64_t SpaceUse::* amount, int64_t limit) {
   int64_t held = 0;
   for (auto it = by_run.begin(); it != by_run.end() && held < limit / kFewDivisor;) {
     yield_point();
     const std::string key = std::string(auth::kJobsPrefix) + it->first;
-    const auto writable = user.rights->write.first_from(key);
+    const auto writable = rights.write.first_from(key);
     if (!writable || !writable->starts_with(auth::kJobsPrefix)) break;
     if (*writable == key)
       held += (it++)->second.use().*amount;
@@ -93,10 +93,12 @@ Status RunSpaceRules::check_store_reserves(const SpaceUse& growth) const {
   const auth::User* user = restricted_user();
   if (user == nullptr) return Status::ok();
   if (growth.stores > 0 && is_in_reserve(store.counted_stores(), store.stores_max()) &&
-      holds_many(*user, store.all(), &SpaceUse::stores, store.stores_max()))
+      holds_many(*machine_.auth().policy().rights_of(*user), store.all(), &SpaceUse::stores,
+                 store.stores_max()))
     return reserve_refusal("worker stores", store.counted_stores(), store.stores_max(), remedy);
   if (growth.bytes > 0 && is_in_reserve(store.use().bytes, store.bytes_max()) &&
-      holds_many(*user, store.all(), &SpaceUse::bytes, store.bytes_max()))
+      holds_many(*machine_.auth().policy().rights_of(*user), store.all(), &SpaceUse::bytes,
+                 store.bytes_max()))
     return reserve_refusal("bytes in worker stores", store.use().bytes, store.bytes_max(), remedy);
   return Status::ok();
 }
@@ -105,7 +107,9 @@ Status RunSpaceRules::check_job_reserve() const {
   const RallyState& rally = rally_of(machine_);
   constexpr int64_t kLimit = rendezvous::RunBook::kRunsMax;
   const auth::User* user = is_in_reserve(jobs_or_runs(rally), kLimit) ? restricted_user() : nullptr;
-  if (user == nullptr || !holds_many(*user, rally.jobs().all(), &SpaceUse::jobs, kLimit)) return Status::ok();
+  if (user == nullptr ||
+      !holds_many(*machine_.auth().policy().rights_of(*user), rally.jobs().all(), &SpaceUse::jobs, kLimit))
+    return Status::ok();
   return reserve_refusal("jobs", jobs_or_runs(rally), kLimit, "cancel jobs that are not needed");
 }
 

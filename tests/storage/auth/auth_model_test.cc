@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "raft/base/random.h"
+#include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_store.h"
 #include "tests/storage/auth/auth_changes.h"
 #include "tests/support/memory_engine.h"
@@ -82,7 +83,7 @@ int expect_same_rights(const AuthModel& model, const Policy& policy, Random& ran
       allowed += expected ? 1 : 0;
       for (const Caller caller : {user.id, user.login})
         EXPECT_EQ(policy.check_range(caller, access, range.first, range.second).is_ok(), expected);
-      EXPECT_EQ(user.rights->read.covers_all({range.first, range.second}),
+      EXPECT_EQ(policy.rights_of(user)->read.covers_all({range.first, range.second}),
                 model.allows_key(name, Access::kRead, range.first) &&
                     model.allows_key(name, Access::kRead, range.second));
     }
@@ -112,17 +113,53 @@ TEST(AuthStore, AgreesWithTheModelAlsoAfterFailedCommandsAndRestarts) {
       allowed += expect_same_rights(model, store.policy(), random);
 
       if (!random.chance(1, 10)) continue;
+      const uint64_t digest_before_writing = store.digest();
       storage::WriteBatch batch;
       store.collect_changes(batch);
       ASSERT_EQ(engine.write(batch), Status::ok());
       const AuthStore stopped = std::exchange(store, {});
       ASSERT_EQ(store.load(engine), Status::ok());
       ASSERT_EQ(store.digest(), stopped.digest());
+      ASSERT_EQ(store.digest(), digest_before_writing);
+      ASSERT_EQ(store.policy().row_bytes, stopped.policy().row_bytes);
+      ASSERT_EQ(store.policy().holders.size(), stopped.policy().holders.size());
       for (const auto& [id, principal] : stopped.policy().principals)
         ASSERT_EQ(store.policy().signing_key(id), stopped.policy().signing_key(id));
     }
   }
   EXPECT_GT(allowed, 1000);
+}
+
+TEST(AuthStore, ManyChangesOfARoleWriteItsRowOnceAndLeaveItsHoldersAlone) {
+  AuthStore store;
+  ASSERT_EQ(store.apply(AuthChanges().add_account("ann").add_user("bob").grant_role("bob", "ann").command,
+                        test_secret()),
+            Status::ok());
+  storage::WriteBatch batch;
+  store.collect_changes(batch);
+  const Policy before = store.policy();
+  authpb::Role row;
+  row.set_name("ann");
+  for (int i = 100; i < 200; ++i) {
+    const auto command =
+        AuthChanges()
+            .grant("ann", static_cast<Access>(i % 3), std::to_string(i), i % 2 == 0 ? "" : "z")
+            .command;
+    ASSERT_EQ(store.apply(command, test_secret()), Status::ok());
+    *row.add_keypermission() = command.changes(0).role_grant_permission().perm();
+  }
+  batch.clear();
+  store.collect_changes(batch);
+  std::vector<std::string> rows;
+  for (const auto& operation : batch.operations())
+    if (operation.key != kMetaRow) rows.push_back(operation.value);
+  EXPECT_EQ(rows, std::vector{row.SerializeAsString()});
+
+  const Policy& after = store.policy();
+  const User& ann = *after.find_user("ann");
+  EXPECT_TRUE(after.users.is_copy_of(before.users));
+  EXPECT_FALSE(after.has_same_rights(ann, before, ann));
+  EXPECT_EQ(after.rights_of(ann), after.rights_of(*after.find_user("bob")));
 }
 
 }  // namespace
