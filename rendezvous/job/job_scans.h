@@ -88,6 +88,7 @@ class JobScans {
 
   std::list<std::shared_ptr<JobScan>> scans_;  ///< the last used first
   uint64_t work_ = 0;
+  uint64_t listed_version_ = 0;
 };
 
 /// One slice of one call.
@@ -111,6 +112,9 @@ class ScanContext {
         run(key, version, age_max, [&] { return std::make_shared<Scan>(arguments...); }));
   }
   [[nodiscard]] v1::AnswerTime answer_time() const;
+  /// JobBook::state_changes() when the newest list of jobs began.
+  [[nodiscard]] uint64_t listed_version() const { return shared_.listed_version_; }
+  void begin_list() { shared_.listed_version_ = view_.jobs.state_changes(); }
 
  private:
   const JobScan* run(const std::string& key, uint64_t version, Duration age_max,

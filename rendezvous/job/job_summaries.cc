@@ -1,9 +1,15 @@
-// JobStatus.Summaries. One scan selects among the unfinished jobs and one among the ended jobs. Ended jobs do
-// not change, so the second scan is repeated only when a job has ended or was forgotten, and once a minute.
-// The rows of the page are made for each answer.
+// JobStatus.Summaries. For the first page, one scan selects among the unfinished jobs and one among the ended
+// jobs. Ended jobs do not change, so the second scan is repeated only when a job has ended or was forgotten,
+// and once a minute.
+//
+// All later pages share one scan that sorts all matching jobs. It has seen each change from before the first
+// page. Later changes do not outdate it, or each page would visit all jobs of a busy cluster.
+//
+// The rows of a page are made for each answer.
 #include <algorithm>
 #include <array>
 #include <cmath>
+#include <iterator>
 #include <set>
 
 #include "rendezvous/job/job_page.h"
@@ -19,7 +25,7 @@ using SummariesRequest = v1::JobSummariesRequest;
 
 constexpr Duration kSummariesAgeMax = Duration::seconds(5);
 /// In the units of JobScan::spend().
-constexpr size_t kMeasureWork = 8;
+constexpr size_t kMeasureWork = 8, kSortWork = 4;
 
 /// Jobs with trouble come first, the worst of them first. Within a class, unfinished jobs are ordered by id,
 /// so that their rows stay in place. Jobs that have just failed come after those that can still be saved.
@@ -66,27 +72,36 @@ bool is_in_group(SummariesRequest::Group group, bool has_ended, bool has_trouble
   }
 }
 
-class SummaryScan final : public JobScan {
- public:
-  SummaryScan(const SummariesRequest& request, const std::optional<Position>& after, bool of_ended)
-      : page(after, request.limit(), request.reverse()), request_(request), of_ended_(of_ended) {}
-
-  bool advance(const JobsView& view) override { return of_ended_ ? scan_ended(view) : scan_unfinished(view); }
-  [[nodiscard]] bool is_timeless() const override { return of_ended_; }
-
-  PageSelection page;
+struct JobCounts {
   std::array<uint32_t, v1::JobState_ARRAYSIZE> by_state{};
   uint32_t jobs = 0;
   uint32_t attention = 0;
   uint32_t matches = 0;
+};
+
+/// Counts the jobs, and gives the position of each match to its subclass.
+class SummaryScan : public JobScan {
+ public:
+  enum class Of : uint8_t { kUnfinished, kEnded, kAll };
+  SummaryScan(const SummariesRequest& request, Of of) : request_(request), of_(of) {}
+
+  bool advance(const JobsView& view) override {
+    return of_ == Of::kUnfinished ? scan_unfinished(view) : scan_all(view);
+  }
+  [[nodiscard]] bool is_timeless() const override { return of_ == Of::kEnded; }
+
+  JobCounts unfinished;
+  JobCounts ended;
 
  private:
-  bool scan_ended(const JobsView& view) {
+  virtual void add_match(int64_t number, std::string_view id) = 0;
+
+  bool scan_all(const JobsView& view) {
     const JobBook::Jobs& all = view.jobs.all();
     auto it = all.lower_bound(next_);
     for (; it != all.end() && has_time(); ++it) {
       spend(1);
-      if (is_final(it->second.state) && is_wanted(it->first, view))
+      if ((of_ == Of::kAll || is_final(it->second.state)) && is_wanted(it->first, view))
         visit(it->first, it->second.state, *it->second.job, view);
     }
     if (it != all.end()) next_ = it->first;
@@ -112,20 +127,22 @@ class SummaryScan final : public JobScan {
   }
 
   void visit(std::string_view id, v1::JobState state, const Job& job, const JobsView& view) {
+    const bool has_ended = is_final(state);
     JobFigures figures;
-    if (!of_ended_) figures = measure(job, view);
+    if (!has_ended) figures = measure(job, view);
     if (state == v1::JOB_FAILED && has_just_failed(job.row(), view.now, view.compat))
       figures.trouble = v1::JobSummary::JUST_FAILED;
     // No job is known to be healthy while the cluster has no leader.
-    const bool has_trouble = figures.trouble != v1::JobSummary::NONE || (view.is_stale && !of_ended_);
-    ++jobs;
-    ++by_state.at(static_cast<size_t>(state));
-    if (has_trouble) ++attention;
-    if (!is_in_group(request_.group(), of_ended_, has_trouble)) return;
+    const bool has_trouble = figures.trouble != v1::JobSummary::NONE || (view.is_stale && !has_ended);
+    JobCounts& counts = has_ended ? ended : unfinished;
+    ++counts.jobs;
+    ++counts.by_state.at(static_cast<size_t>(state));
+    if (has_trouble) ++counts.attention;
+    if (!is_in_group(request_.group(), has_ended, has_trouble)) return;
     if (!request_.states().empty() && std::ranges::count(request_.states(), int{state}) == 0) return;
-    ++matches;
-    if (of_ended_ && request_.order() >= SummariesRequest::LOST) figures = measure(job, view);
-    page.offer(order_number(request_.order(), job, figures), id);
+    ++counts.matches;
+    if (has_ended && request_.order() >= SummariesRequest::LOST) figures = measure(job, view);
+    add_match(order_number(request_.order(), job, figures), id);
   }
 
   JobFigures measure(const Job& job, const JobsView& view) {
@@ -134,8 +151,45 @@ class SummaryScan final : public JobScan {
   }
 
   const SummariesRequest request_;
-  const bool of_ended_;
+  const Of of_;
   std::string next_;  ///< the first id that was not visited yet
+};
+
+class FirstPageScan final : public SummaryScan {
+ public:
+  FirstPageScan(const SummariesRequest& request, Of of)
+      : SummaryScan(request, of), page(std::nullopt, request.limit(), request.reverse()) {}
+
+  PageSelection page;
+
+ private:
+  void add_match(int64_t number, std::string_view id) override { page.offer(number, id); }
+};
+
+class LaterPagesScan final : public SummaryScan {
+ public:
+  explicit LaterPagesScan(const SummariesRequest& request) : SummaryScan(request, Of::kAll) {}
+
+  [[nodiscard]] size_t rows() const override { return sorted_.size(); }
+  [[nodiscard]] PageSelection page_after(const Position& after, uint32_t limit, bool reverse) const {
+    PageSelection page(after, limit, reverse);
+    const auto offer = [&](auto it, auto end) {
+      for (uint32_t i = 0; i <= page_rows(limit) && it != end; ++i, ++it) page.offer(it->first, it->second);
+    };
+    if (reverse)
+      offer(std::reverse_iterator(sorted_.lower_bound({after.number, after.name})), sorted_.rend());
+    else
+      offer(sorted_.upper_bound({after.number, after.name}), sorted_.end());
+    return page;
+  }
+
+ private:
+  void add_match(int64_t number, std::string_view id) override {
+    spend(kSortWork);
+    sorted_.emplace_hint(sorted_.end(), number, id);
+  }
+
+  std::set<std::pair<int64_t, std::string>> sorted_;
 };
 
 std::string verdict_on_jobs(const v1::JobSummariesResponse& counts, uint32_t queued, bool is_search) {
@@ -150,7 +204,7 @@ std::string verdict_on_jobs(const v1::JobSummariesResponse& counts, uint32_t que
   return is_search ? "No job matches the search." : "There are no jobs.";
 }
 
-void add_job_counts(const SummaryScan& unfinished, const SummaryScan& ended, v1::JobSummariesResponse& out) {
+void add_job_counts(const JobCounts& unfinished, const JobCounts& ended, v1::JobSummariesResponse& out) {
   out.set_matches(unfinished.matches + ended.matches);
   out.set_attention(unfinished.attention + ended.attention);
   out.set_just_failed(ended.attention);
@@ -165,6 +219,59 @@ void add_job_counts(const SummaryScan& unfinished, const SummaryScan& ended, v1:
   }
 }
 
+SlicedAnswer answer_with_page(const SummariesRequest& request, const PageSelection& page,
+                              const JobCounts& unfinished, const JobCounts& ended,
+                              const ScanContext& context) {
+  const JobsView& view = context.view();
+  std::set<const Job*> listed;  // A job that was launched again between two scans is in both.
+  v1::JobSummariesResponse response;
+  response.set_next_page(page.fill(*response.mutable_jobs(), [&](const PageSelection::Row& row) {
+    const Job* job = view.jobs.find(row.position.name);
+    if (job == nullptr || !view.may_read(row.position.name) || !listed.insert(job).second)
+      return std::optional<v1::JobSummary>();
+    return std::optional(summarize_job(*job, measure_job(*job, view.now, view.compat), view.is_stale));
+  }));
+  add_job_counts(unfinished, ended, response);
+  response.set_verdict(
+      verdict_on_jobs(response, unfinished.by_state.at(v1::JOB_QUEUED), !request.search().empty()));
+  if (view.is_stale) response.set_verdict("The cluster has no leader, so the state of the jobs is unknown.");
+  return sliced_answer(response, context);
+}
+
+std::string summaries_key(const SummariesRequest& request, const JobsView& view) {
+  return view.rights + (view.is_stale ? '\1' : '\0') + request.SerializeAsString();
+}
+
+SlicedAnswer answer_first_page(const SummariesRequest& request, ScanContext& context) {
+  const JobsView& view = context.view();
+  context.begin_list();
+  const std::string key = summaries_key(request, view);
+  const int64_t minute = view.jobs.count(v1::JOB_FAILED) == 0 ? 0 : just_failed_since_us(view.now);
+  const uint64_t ended_version = view.jobs.ended_changes() + static_cast<uint64_t>(minute);
+  const auto* ended = context.scan<FirstPageScan>("ended " + key, ended_version, kSummariesAgeMax, request,
+                                                  SummaryScan::Of::kEnded);
+  if (ended == nullptr) return needs_another_slice();
+  const auto* unfinished =
+      context.scan<FirstPageScan>("unfinished " + key, view.jobs.state_changes(), kSummariesAgeMax, request,
+                                  SummaryScan::Of::kUnfinished);
+  if (unfinished == nullptr) return needs_another_slice();
+  PageSelection page = unfinished->page;
+  for (const PageSelection::Row& row : ended->page.rows()) page.offer(row.position.number, row.position.name);
+  return answer_with_page(request, page, unfinished->unfinished, ended->ended, context);
+}
+
+SlicedAnswer answer_later_page(const SummariesRequest& request, const Position& after, ScanContext& context) {
+  SummariesRequest list = request;
+  list.clear_page();
+  list.clear_limit();
+  list.clear_reverse();
+  const auto* scan = context.scan<LaterPagesScan>("sorted " + summaries_key(list, context.view()),
+                                                  context.listed_version(), kSummariesAgeMax, list);
+  if (scan == nullptr) return needs_another_slice();
+  return answer_with_page(request, scan->page_after(after, request.limit(), request.reverse()),
+                          scan->unfinished, scan->ended, context);
+}
+
 }  // namespace
 
 SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& context) {
@@ -175,32 +282,7 @@ SlicedAnswer answer_call(const v1::JobSummariesRequest& request, ScanContext& co
     return Status::invalid_argument("states: there are more than a job has; name each state once");
   const auto after = Position::of_token(request.page());
   if (!after.is_ok()) return after.status();
-  const JobsView& view = context.view();
-  const std::string key = view.rights + (view.is_stale ? '\1' : '\0') + request.SerializeAsString();
-  const int64_t minute = view.jobs.count(v1::JOB_FAILED) == 0 ? 0 : just_failed_since_us(view.now);
-  const uint64_t ended_version = view.jobs.ended_changes() + static_cast<uint64_t>(minute);
-  const auto* ended =
-      context.scan<SummaryScan>("ended " + key, ended_version, kSummariesAgeMax, request, *after, true);
-  if (ended == nullptr) return needs_another_slice();
-  const auto* unfinished = context.scan<SummaryScan>("unfinished " + key, view.jobs.state_changes(),
-                                                     kSummariesAgeMax, request, *after, false);
-  if (unfinished == nullptr) return needs_another_slice();
-
-  PageSelection page = unfinished->page;
-  for (const PageSelection::Row& row : ended->page.rows()) page.offer(row.position.number, row.position.name);
-  std::set<const Job*> listed;  // A job that was launched again between the scans is in both.
-  v1::JobSummariesResponse response;
-  response.set_next_page(page.fill(*response.mutable_jobs(), [&](const PageSelection::Row& row) {
-    const Job* job = view.jobs.find(row.position.name);
-    if (job == nullptr || !view.may_read(row.position.name) || !listed.insert(job).second)
-      return std::optional<v1::JobSummary>();
-    return std::optional(summarize_job(*job, measure_job(*job, view.now, view.compat), view.is_stale));
-  }));
-  add_job_counts(*unfinished, *ended, response);
-  response.set_verdict(
-      verdict_on_jobs(response, unfinished->by_state.at(v1::JOB_QUEUED), !request.search().empty()));
-  if (view.is_stale) response.set_verdict("The cluster has no leader, so the state of the jobs is unknown.");
-  return sliced_answer(response, context);
+  return *after ? answer_later_page(request, **after, context) : answer_first_page(request, context);
 }
 
 }  // namespace rallypoint::rendezvous

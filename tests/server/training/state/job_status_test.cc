@@ -297,6 +297,38 @@ TEST_F(JobStatus, PagesAreBoundedAndHaveEachJobOnceInEveryOrder) {
   }
 }
 
+TEST_F(JobStatus, ThePagesOfAListShareOneScanAlsoWhileJobsChange) {
+  for (int i = 0; i < 3000; ++i) {
+    id = "job-" + std::to_string(10'000 + i);
+    submit();
+  }
+  const auto list = [&](bool reverse) {
+    v1::JobSummariesRequest request;
+    request.set_order(v1::JobSummariesRequest::ID);
+    request.set_reverse(reverse);
+    request.set_limit(100);
+    const uint64_t work = scans.work();
+    uint64_t first_work = 0;
+    Names seen;
+    do {
+      const v1::JobSummariesResponse page = summaries(request);
+      if (seen.empty()) first_work = scans.work() - work;
+      for (const std::string& job : ids_of(page)) seen.push_back(job);
+      request.set_page(page.next_page());
+      id = seen.back();
+      move(v1::JOB_CANCELLED);
+    } while (!request.page().empty());
+    EXPECT_LT(scans.work() - work, 3 * first_work);
+    if (reverse) std::ranges::reverse(seen);
+    EXPECT_TRUE(std::ranges::is_sorted(seen));
+    return seen.size();
+  };
+  EXPECT_EQ(list(false), 3000U);
+  id = "a-new-job";
+  submit();
+  EXPECT_EQ(list(true), 3001U) << "a later page has the jobs from before the first page";
+}
+
 TEST_F(JobStatus, WrongRequestsAreRefused) {
   v1::JobSummariesRequest page;
   page.set_page("nonsense");
