@@ -15,8 +15,8 @@
 // One large revision of a watch can be the long answer. It is encoded at once, but the JSON gateway converts
 // its fragments only as the client reads them. The answer of an etcd range or directory from 8 MiB on is
 // freed as it is sent. Other messages count until their last byte is sent, and a held call until it ends.
-// Answers for agents never wait. Of a worker store's answers only lists, gets and merged reads wait, and the
-// last two pass after 5 s.
+// Large answers to joins, and to gets and merged reads of a worker store, pass a full pool one by one after 5
+// s.
 //
 // Any thread may use an account. No event reports free memory, so waiting code asks again at each tick.
 // The pools must outlive all charges.

@@ -17,12 +17,28 @@ using rendezvous::Answered;
 using rendezvous::Logged;
 
 constexpr size_t kIdempotencyKeyMax = 128;
+/// Of a node's address and of each of its labels. The answers of all nodes repeat those of rank 0.
+constexpr size_t kNodeTextBytesMax = 1024;
 
 /// A request without a validate() is checked where it is answered.
 template <class Request>
 Status check_request(const Request& request) {
   if constexpr (requires { rendezvous::validate(request); }) return rendezvous::validate(request);
   return Status::ok();
+}
+
+Status check_node_text(const std::string& name, const std::string& text) {
+  if (text.size() <= kNodeTextBytesMax) return Status::ok();
+  return Status::invalid_argument(name + " has " + std::to_string(text.size()) + " bytes; allowed are 0 to " +
+                                  std::to_string(kNodeTextBytesMax));
+}
+
+Status check_request(const v1::JoinRequest& request) {
+  // This is not part of validate(), because older releases apply such a request from the log.
+  RALLY_RETURN_IF_ERROR(check_node_text("node.address", request.node().address()));
+  for (const std::string& label : request.node().topology())
+    RALLY_RETURN_IF_ERROR(check_node_text("a label in node.topology", label));
+  return rendezvous::validate(request);
 }
 
 Status check_request(const v1::StoreRequest& request) {

@@ -27,8 +27,8 @@ namespace {
 /// waits, so that a long wait does not make the outcome unknown. Clients send whole milliseconds.
 constexpr Duration kSentJustBefore = Duration::micros(1);
 
-/// After this time, gets of worker stores pass a full pool one by one, if their own client reads its answers.
-/// So slow readers cannot stop the workers of other jobs.
+/// After this time, paused calls pass a full pool one by one, if their own client reads its answers.
+/// So slow readers cannot stop other jobs.
 constexpr Duration kPoolWaitMax = Duration::seconds(5);
 
 /// True if every member that can become the leader waits liveness::grace() for a silent agent.
@@ -173,7 +173,6 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   OpenCall& open = it->second;
   RallyCall& request = open.request;
   const StateMachine& machine = context.machine;
-  // A get that has waited for its key must not wait for room as well, because the key may be gone by then.
   const bool is_woken = open.state == State::kParked && !open.wake_keys.empty();
   const bool is_new = open.state == State::kConfirming;
   set_state(open, State::kExecuting);
@@ -202,19 +201,24 @@ void RallyRequests::execute_read(uint64_t id, const RequestContext& context) {
   }
   const rendezvous::Answered answered = rendezvous::method_of(request.kind).answered;
   if (answered == rendezvous::Answered::kListing) return move_to_long_reads(open, context);
-  const bool may_pause = request.kind == rendezvous::Kind::kStoreCall && !is_woken && !open.exceeds_pool;
-  if (may_pause && !store_replies_.has_room(request.call) && may_have_large_answer(request))
+  const bool is_store_call = request.kind == rendezvous::Kind::kStoreCall;
+  if (is_store_call && !is_woken && !open.exceeds_pool && !store_replies_.has_room(request.call) &&
+      may_have_large_answer(request))
     return pause(open);
   if (store_replies_.add_long_list(request, rally_of(machine).store(), context.now, context.at))
     return close(open, context.now, AgentLiveness::End::kAnswered);
   Answer answer = request.kind == rendezvous::Kind::kListQuotas
                       ? list_quotas(machine, request.call.caller, settings_.quota_bytes)
                       : ask_as_caller(request, machine);
-  if (!request.call.account.has_room(Pool::kAnswers, answer.response.size())) {
+  if (const size_t bytes = answer.response.size(); !request.call.account.has_room(Pool::kAnswers, bytes)) {
     if (answered == rendezvous::Answered::kLookup) return move_to_long_reads(open, context);
-    if (may_pause && may_have_large_answer(request)) {
-      open.answer_bytes = answer.response.size();
-      store_replies_.count(request.call, open.answer_bytes);
+    // A get that has waited for its key waits again only if it must, because the key may be gone by then.
+    const bool may_pass =
+        is_store_call && is_woken &&
+        (store_replies_.is_shared(answer.response) || request.call.account.admits(Pool::kAnswers, bytes));
+    if (!may_pass && !open.exceeds_pool) {
+      open.answer_bytes = bytes;
+      store_replies_.count(request.call, bytes);
       return pause(open);
     }
   }
@@ -277,6 +281,7 @@ void RallyRequests::write_applied(Call call, Answer answer, const RequestContext
 void RallyRequests::park(OpenCall& open, Answer answer) {
   RALLY_CHECK(!answer.keys.empty(), "nothing would ever wake a call of kind",
               static_cast<uint32_t>(open.request.kind));
+  open.exceeds_pool = false;
   open.wake_keys = std::move(answer.keys);
   open.waits_for = std::move(answer.waits_for);
   if (!answer.ask_with.empty()) open.request.message = Bytes(std::move(answer.ask_with));
@@ -401,6 +406,7 @@ void RallyRequests::reply(OpenCall& open, Answer answer, const RequestContext& c
     store_replies_.notice_revocations(rally_of(context.machine).store(), context.now);
     store_replies_.add(request, std::move(answer), context.now, context.at);
   } else if (answer.status.is_ok()) {
+    store_replies_.count(request.call, answer.response.size());
     queues_.replies.add(request.call,
                         with_long_grace(request.kind, std::move(answer.response), context.machine));
   } else {

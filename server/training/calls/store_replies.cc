@@ -13,6 +13,8 @@ namespace {
 
 /// All ranks of a job meet a full store at the same time. One line is enough.
 constexpr Duration kFullStoreWarningInterval = Duration::seconds(10);
+/// A shorter response takes less memory than its call.
+constexpr size_t kSharedResponseBytesMin = 1024;
 
 void start_store_list(LongReads& long_reads, Replies& replies, const Call& call,
                       std::unique_ptr<LongRead> read, const RaftPosition& at) {
@@ -91,7 +93,7 @@ StoreReplies::Delay* StoreReplies::find_delay(const RallyCall& call) {
 }
 
 void StoreReplies::expire(Instant now, const RaftPosition& at) {
-  last_response_ = {};
+  shared_.clear();
   for (Delay& delay : delays_)
     if (!delay.until && delay.noticed < now) delay.until = now + rallypoint::tcpstore::kRevocationDelay;
   while (!delays_.empty() && delays_.front().until && *delays_.front().until <= now) {
@@ -104,8 +106,9 @@ void StoreReplies::expire(Instant now, const RaftPosition& at) {
 
 Result<Bytes> StoreReplies::share(rendezvous::Answer answer) {
   RALLY_RETURN_IF_ERROR(answer.status);
-  if (last_response_.view() != answer.response) last_response_ = Bytes(std::move(answer.response));
-  return last_response_;
+  const Bytes response(std::move(answer.response));
+  if (response.size() < kSharedResponseBytesMin) return response;
+  return shared_.try_emplace(response.view(), response).first->second;
 }
 
 void StoreReplies::send(Call call, Result<Bytes> response, const RaftPosition& at) {

@@ -13,6 +13,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <tuple>
 #include <vector>
 
@@ -36,6 +37,8 @@ class StoreReplies {
   void count(const Call& call, size_t bytes) {
     if (bytes >= MemoryPlan::kSmallAnswerBytes) turn_bytes_[call.account] += bytes;
   }
+  /// True if an equal response was just sent, so that this one would take no further memory.
+  [[nodiscard]] bool is_shared(std::string_view response) const { return shared_.contains(response); }
   /// Returns true if a connection has reached kConnectionBytesPerTurn in this turn.
   bool end_turn();
 
@@ -73,7 +76,8 @@ class StoreReplies {
   std::map<Account, size_t> turn_bytes_;  ///< without small replies
   uint64_t revocations_seen_ = 0;
   std::deque<Delay> delays_;  ///< oldest first
-  Bytes last_response_;       ///< until the next expire(); ranks that read one large value share its memory
+  /// The large responses since the last expire(), so that ranks that read one value share its memory.
+  std::map<std::string_view, Bytes> shared_;
   std::optional<Instant> warned_at_;
 };
 

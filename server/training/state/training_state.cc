@@ -97,8 +97,13 @@ Answer TrainingState::execute_once(const pb::Command& command, const Moment& mom
   const WriteKey key = WriteKey::of(write, host_.machine.author_of(command));
   const service::Kind kind{write.kind()};
   // A join is known by its agent's incarnation, and its answer may be large.
-  const bool is_known = version_ >= since::kJoinsByIncarnation && kind == service::Kind::kJoin;
-  if (key.text.empty() || is_known) return execute(command, moment, touched);
+  if (version_ >= since::kJoinsByIncarnation && kind == service::Kind::kJoin) {
+    Answer answer = execute(command, moment, touched);
+    // One batch can have the repeated joins of all nodes. Their member asks again when it has room for an
+    // answer.
+    return answer.response.size() < MemoryPlan::kSmallAnswerBytes ? answer : Answer::wait({});
+  }
+  if (key.text.empty()) return execute(command, moment, touched);
   const mvcc::Outcome waits{Status(Code::kOutcomeUnknown, "it waits"), {}};
   const uint64_t hash = KeptAnswers::hash_of(write.request()) + write.kind() + kRallyHash;
   KeptAnswers& kept = host_.kept_answers;

@@ -2,14 +2,16 @@
 
 import concurrent.futures
 import re
+import struct
 from typing import Any
 
 import pytest
-from cluster import Node, free_ports, wait_for
-from grpc_client import GrpcConnection, GrpcError, field
+from cluster import Node, free_ports, slowness, wait_for
+from grpc_client import GrpcConnection, GrpcError, field, fields, first
 from tcpstore import SET, TcpStoreClient, number, text
 
 MIB = 1 << 20
+JOIN = "/rallypoint.v1.Rendezvous/Join"
 
 
 def start_member(make_cluster: Any, *options: str) -> tuple[Node, int]:
@@ -57,6 +59,43 @@ def test_tcpstore_clients_wait_for_memory_and_none_fails(member: tuple[Node, int
     with concurrent.futures.ThreadPoolExecutor(len(clients)) as threads:
         assert set(threads.map(set_and_get, clients)) == {3 * MIB}
     wait_for("empty pools", lambda: sum(parts(node, "used").values()) == 0, 20)
+
+
+def peak_bytes(node: Node) -> int:
+    with open(f"/proc/{node.process.pid}/status") as status:
+        return int(status.read().split("VmHWM:")[1].split()[0]) << 10
+
+
+def join_request(name: str, nodes: int, more_of_node: bytes) -> bytes:
+    """It asks for all seats."""
+    node = field(1, name) + b"\x11" + struct.pack("<Q", 7) + field(4, 1) + more_of_node
+    return field(1, "job") + field(2, node) + field(3, field(1, nodes) + field(2, nodes)) + field(7, 1)
+
+
+def test_the_answers_to_first_and_repeated_joins_wait_for_memory(member: tuple[Node, int]) -> None:
+    node, nodes = member[0], 200
+    clients = [GrpcConnection(node.client_port, timeout=60) for _ in range(4)]
+    before = peak_bytes(node)
+
+    def join(client: GrpcConnection) -> set[int]:
+        names = [f"node-{clients.index(client)}-{number}" for number in range(nodes // len(clients))]
+        calls = [client.start(JOIN, join_request(name, nodes, field(6, "d" * 4000))) for name in names]
+        rounds = (first(client.finish(call).messages.pop(), 1) for call in calls)
+        return {sum(number == 3 for number, _ in fields(round_)) for round_ in rounds}
+
+    with concurrent.futures.ThreadPoolExecutor(len(clients)) as threads:
+        for _ in range(2):
+            assert list(threads.map(join, clients)) == [{nodes}] * len(clients)
+    # All answers together have 160 MB.
+    assert peak_bytes(node) - before < 64 * MIB or slowness() > 1, "sanitizers keep what was freed"
+
+
+@pytest.mark.parametrize(("number", "name"), [(3, "node.address"), (5, "node.topology")])
+def test_a_long_address_or_label_is_refused(member: tuple[Node, int], number: int, name: str) -> None:
+    client = GrpcConnection(member[0].client_port)
+    with pytest.raises(GrpcError, match=f"{name} has 1025 bytes; allowed are 0 to 1024"):
+        client.unary(JOIN, join_request("a", 1, field(number, "x" * 1025)))
+    client.unary(JOIN, join_request("a", 1, field(number, "x" * 1024)))
 
 
 @pytest.mark.parametrize("threads", [1, 8])

@@ -365,6 +365,28 @@ TEST_F(NodeFairness, WaitingGetsOfTheWorkerStoreAreAnsweredWhenTheirKeyIsSet) {
   EXPECT_TRUE(node.answered(last));
 }
 
+TEST_F(NodeFairness, WaitingGetsWithDifferentAnswersWaitForMemory) {
+  v1::StoreRequest request;
+  request.set_run("job");
+  request.set_operation(v1::STORE_GET);
+  request.add_keys();
+  for (int i = 0; i < 50; ++i) {
+    request.set_keys(0, std::to_string(i));
+    use_same_connection(), call(rendezvous::Kind::kStoreCall, request);
+  }
+  const uint64_t last = node.tokens;
+  cluster.run(Duration::millis(50));
+  request.set_operation(v1::STORE_SET);
+  request.add_values();
+  for (int i = 0; i < 50; ++i) {
+    request.set_keys(0, std::to_string(i));
+    request.set_values(0, std::string(kValueBytes, static_cast<char>(i)));
+    wait_for(call(rendezvous::Kind::kStoreCall, request, true));
+  }
+  EXPECT_FALSE(node.answered(last));
+  EXPECT_EQ(read_all_expecting_at_most(kTotalBytes), 50U);
+}
+
 TEST_F(NodeFairness, ALargeListingDelaysOnlyTheNextOneOfItsConnection) {
   v1::SubmitRequest job;
   job.set_job("job");
