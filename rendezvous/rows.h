@@ -13,6 +13,7 @@
 #include <unordered_map>
 #include <utility>
 
+#include "raft/base/keyed_hash.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/row_hash.h"
 #include "storage/engine/engine.h"
@@ -73,7 +74,7 @@ class Rows {
     if (it->second == 0) bytes_by_job_.erase(it);
   }
 
-  std::unordered_map<std::string, Note> notes_;
+  std::unordered_map<std::string, Note, KeyedHash> notes_;
   std::map<std::string, uint64_t, std::less<>> bytes_by_job_;
   storage::WriteBatch batch_;
   uint64_t digest_ = 0;

@@ -8,12 +8,14 @@
 #include <cstdlib>
 #include <iostream>
 #include <optional>
+#include <random>
 #include <string>
 #include <vector>
 
 #include "client/cli/cli.h"
 #include "client/net/resolver.h"
 #include "raft/base/check.h"
+#include "raft/base/keyed_hash.h"
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/embedded.h"
 #include "server/common/config/image_defaults.h"
@@ -240,10 +242,17 @@ Status run_node(const Options& options, storage::FileSystem& file_system, const 
   return verdict.error;
 }
 
+void draw_hash_secret() {
+  std::random_device device;
+  std::uniform_int_distribution<uint64_t> any;
+  set_hash_secret({any(device), any(device)});
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
   open_standard_descriptors();
+  draw_hash_secret();
   net::use_only_hosts_file_and_dns();
   net::ignore_system_openssl_config();
   const Result<Invocation> invocation = resolve_invocation({argv, argv + argc}, process_environment());

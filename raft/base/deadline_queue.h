@@ -11,11 +11,12 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/keyed_hash.h"
 #include "raft/base/units.h"
 
 namespace rallypoint {
 
-template <class Key, class Hash = std::hash<Key>>
+template <class Key>
 class DeadlineQueue {
  public:
   /// Sets or moves the deadline of `key`.
@@ -84,7 +85,7 @@ class DeadlineQueue {
     using std::priority_queue<Item, std::vector<Item>, Later>::priority_queue;
     using std::priority_queue<Item, std::vector<Item>, Later>::c;
   };
-  std::unordered_map<Key, Instant, Hash> deadlines_;
+  std::unordered_map<Key, Instant, KeyedHash> deadlines_;
   Heap heap_;
 };
 

@@ -12,6 +12,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "raft/base/keyed_hash.h"
 #include "rendezvous/job/job_figures.h"
 #include "rendezvous/job/job_scans.h"
 
@@ -91,7 +92,7 @@ class NodeScan final : public JobScan {
   std::vector<Node> nodes_;
   std::multimap<std::string, uint32_t> by_topology_;
   std::vector<Rank> ranks_;
-  std::unordered_map<std::string, Reports> reports_;
+  std::unordered_map<std::string, Reports, KeyedHash> reports_;
   uint32_t next_rank_ = 0;
 };
 

@@ -5,6 +5,7 @@
 #include <unordered_set>
 
 #include "raft/base/byte_order.h"
+#include "raft/base/keyed_hash.h"
 #include "raft/base/known_texts.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/job_words.h"
@@ -22,7 +23,7 @@ constexpr int64_t kOutageUsMax = 3'600'000'000;
 /// Calls `add` with the nodes of `round` that `other` does not have.
 template <class Add>
 void for_nodes_only_in(const v1::Round& round, const v1::Round& other, Add&& add) {
-  std::unordered_set<std::string_view> names(static_cast<size_t>(other.seats_size()));
+  std::unordered_set<std::string_view, KeyedHash> names(static_cast<size_t>(other.seats_size()));
   for (const v1::Seat& seat : other.seats()) names.insert(seat.node().name());
   for (const v1::Seat& seat : round.seats())
     if (!names.contains(seat.node().name())) add(seat.node().name());

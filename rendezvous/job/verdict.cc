@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/keyed_hash.h"
 #include "raft/base/yield.h"
 #include "rendezvous/job/evidence.h"
 #include "rendezvous/job_words.h"
@@ -115,7 +116,7 @@ class HangJudge {
  private:
   struct Group {
     const v1::ProcessGroup* members = nullptr;
-    std::unordered_map<uint32_t, uint64_t> entered;                              ///< by rank; only looked up
+    std::unordered_map<uint32_t, uint64_t, KeyedHash> entered;                   ///< by rank; only looked up
     std::vector<std::pair<uint32_t, const WorkerFacts::Operation*>> operations;  ///< with their ranks
     RankList counters;                           ///< the ranks that know only their position
     std::map<uint64_t, std::string_view> waits;  ///< the names of the collectives in which ranks wait

@@ -10,6 +10,7 @@
 #include <string_view>
 #include <unordered_set>
 
+#include "raft/base/keyed_hash.h"
 #include "rendezvous/drain.pb.h"
 #include "rendezvous/part.h"
 
@@ -19,7 +20,7 @@ namespace rallypoint::rendezvous {
 std::array<std::string_view, 3> drain_names_of(const v1::Member& node, ClusterVersion version);
 
 /// The names in a request about drains.
-using DrainNames = std::unordered_set<std::string_view>;
+using DrainNames = std::unordered_set<std::string_view, KeyedHash>;
 
 class Drains {
  public:

@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/keyed_hash.h"
 #include "server/coordination/calls/proposals.h"
 #include "server/coordination/calls/replies.h"
 #include "server/coordination/calls/waiting_calls.h"
@@ -70,7 +71,7 @@ class LeaseRenewals {
   std::map<uint64_t, Batch> proposed_;  ///< by number
   uint64_t next_number_ = 1;
   Instant proposed_at_;
-  std::unordered_map<int64_t, Instant>
+  std::unordered_map<int64_t, Instant, KeyedHash>
       renewed_;  ///< when this member asked for it; what is too old to cover anything goes soon
   std::deque<std::pair<int64_t, Instant>> renewed_in_order_;  ///< for removing them a few at a time
 };

@@ -32,6 +32,7 @@
 #include <vector>
 
 #include "raft/base/cluster_version.h"
+#include "raft/base/keyed_hash.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
 #include "storage/engine/engine.h"
@@ -131,7 +132,7 @@ class KeptAnswers {
     uint64_t sequence = 0;
     bool is_unwritten = false;
   };
-  using Answers = std::unordered_map<std::string, Kept>;
+  using Answers = std::unordered_map<std::string, Kept, KeyedHash>;
   struct Session {
     uint64_t floor = 1;      ///< lower sequences are not executed
     Instant began, used;     ///< cluster time of the first and the last answer that was kept
@@ -139,7 +140,7 @@ class KeptAnswers {
     uint64_t user = 0;         ///< of the answer with the highest sequence
     std::map<uint64_t, Answers::value_type*> answers;  ///< by sequence, never empty
   };
-  using Sessions = std::unordered_map<std::string, Session>;
+  using Sessions = std::unordered_map<std::string, Session, KeyedHash>;
   struct Place {
     std::string session;
     uint64_t sequence = 0;

@@ -4,6 +4,7 @@
 #include <functional>
 #include <unordered_map>
 
+#include "raft/base/keyed_hash.h"
 #include "storage/backup/etcd_schema.h"
 #include "storage/mvcc/etcd_hash.h"
 #include "storage/snapshot/etcd_database.h"
@@ -78,7 +79,7 @@ class BackupHasher {
   const EtcdDatabase& database_;
   const std::string& path_;
   const int64_t wanted_;
-  std::unordered_map<std::string, Puts> keys_;
+  std::unordered_map<std::string, Puts, KeyedHash> keys_;
   bool has_keys_ = false;
   mvcc::EtcdHash hash_;
   KvHash result_;

@@ -6,6 +6,7 @@
 #include <unordered_map>
 #include <utility>
 
+#include "raft/base/keyed_hash.h"
 #include "storage/backup/etcd_schema.h"
 #include "storage/mvcc/row.h"
 
@@ -21,7 +22,7 @@ uint64_t hash_of_etcd_row(std::string_view name, std::string_view content) {
 
 Result<EtcdHashes> EtcdHashes::read(const EtcdDatabase& database) {
   EtcdHashes hashes;
-  std::unordered_map<std::string, uint64_t> newest;
+  std::unordered_map<std::string, uint64_t, KeyedHash> newest;
   RALLY_RETURN_IF_ERROR(database.scan(etcd_schema::kKeys, [&](std::string_view name, std::string_view value) {
     const auto row = etcd_schema::parse_revision(name);
     if (const At last = hashes.sums_.back(); row && row->revision.main > last.revision)

@@ -8,6 +8,7 @@
 #include "raft/base/byte_order.h"
 #include "raft/base/check.h"
 #include "raft/base/crc32c.h"
+#include "raft/base/keyed_hash.h"
 #include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
 #include "raft/base/yield.h"
@@ -61,7 +62,7 @@ struct Lessor::State {
 
   explicit State(const Settings& s) : settings(s) {}
   Settings settings;
-  std::unordered_map<int64_t, Lease> leases;
+  std::unordered_map<int64_t, Lease, KeyedHash> leases;
   std::set<int64_t> changed;
   std::unordered_map<uint64_t, int64_t> owned;  ///< the number of leases by owner; never 0
   Grant grants = 0;  ///< number of the newest
@@ -131,7 +132,7 @@ void Lessor::set_version(ClusterVersion version, Instant now) {
     state.version = version;
     return;
   }
-  std::unordered_map<int64_t, Instant> ends;  // stop_clock() forgets them
+  std::unordered_map<int64_t, Instant, KeyedHash> ends;  // stop_clock() forgets them
   if (state.replicates_time())
     for (const auto& [id, lease] : state.leases) ends[id] = lease.expires;
   state.stop_clock();

@@ -10,13 +10,15 @@
 #include <optional>
 #include <string_view>
 
+#include "raft/base/keyed_hash.h"
+
 namespace rallypoint::mvcc {
 
 template <class Iterator>  // of a map of strings; stays valid until it is erased here
 class NameTable {
  public:
   [[nodiscard]] std::optional<Iterator> find(std::string_view name) const {
-    const Named named{name, std::hash<std::string_view>()(name)};
+    const Named named{name, keyed_hash(name)};
     const Shard& shard = shards_[shard_of(named.hash)];
     const auto it = shard.find(named);
     return it == shard.end() ? std::nullopt : std::optional(*it);
@@ -30,7 +32,7 @@ class NameTable {
     std::string_view name;
     size_t hash;
   };
-  static size_t hash_of(Iterator entry) { return std::hash<std::string_view>()(entry->first); }
+  static size_t hash_of(Iterator entry) { return keyed_hash(entry->first); }
   static size_t shard_of(size_t hash) { return hash >> 56; }  // the tables use the other bits
 
   struct Hash {

@@ -61,9 +61,9 @@ std::string compare_cause(const WriteRequest& request, const Node& node, bool va
 }
 
 /// The table would grow by itself, but it would move millions of entries without a yield.
-void grow_if_full(std::unordered_map<std::string_view, Node*>& table) {
+void grow_if_full(std::unordered_map<std::string_view, Node*, KeyedHash>& table) {
   if (table.size() < table.bucket_count()) return;
-  std::unordered_map<std::string_view, Node*> larger(2 * table.size());
+  std::unordered_map<std::string_view, Node*, KeyedHash> larger(2 * table.size());
   for (; !table.empty(); yield_point()) larger.insert(table.extract(table.begin()));
   table.swap(larger);
 }

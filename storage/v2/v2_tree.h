@@ -20,6 +20,7 @@
 
 #include "raft/base/deadline_queue.h"
 #include "raft/base/cluster_version.h"
+#include "raft/base/keyed_hash.h"
 #include "raft/base/space_use.h"
 #include "raft/base/status.h"
 #include "raft/base/units.h"
@@ -154,7 +155,7 @@ class Tree {
   std::unique_ptr<Node> root_;
   /// Every node but the root by its whole path (a view into node->path): what is written again and again is found
   /// without a walk through large directories.
-  std::unordered_map<std::string_view, Node*> by_path_;
+  std::unordered_map<std::string_view, Node*, KeyedHash> by_path_;
   uint64_t index_ = kFirstIndex;
   History history_;
   int64_t bytes_ = 0;

@@ -14,6 +14,7 @@
 #include <set>
 
 #include "raft/base/check.h"
+#include "raft/base/keyed_hash.h"
 #include "storage/watch/hash_chains.h"
 #include "storage/watch/history_window.h"
 #include "storage/watch/response.h"
@@ -46,7 +47,7 @@ struct Watcher {
   bool generation = false;      ///< State::generation when it became synced
   uint32_t event_revision = 0;  ///< The low bits of the revision of its newest event.
 
-  [[nodiscard]] static size_t hash_of(int64_t id) { return static_cast<size_t>(static_cast<uint64_t>(id) * 0x9E3779B97F4A7C15u >> 32); }
+  [[nodiscard]] static size_t hash_of(int64_t id) { return KeyedHash()(id); }
   [[nodiscard]] size_t hash() const { return hash_of(id); }
 };
 

@@ -1,17 +1,17 @@
 #include "storage/watch/watcher_set.h"
 
 #include <algorithm>
-#include <functional>
 #include <utility>
 
 #include "raft/base/check.h"
+#include "raft/base/keyed_hash.h"
 
 namespace rallypoint::watch {
 namespace {
 /// Of single keys: of the key alone, since that is what an event has.
 uint32_t hash_of(std::string_view key, std::string_view range_end) {
-  size_t hash = std::hash<std::string_view>()(key);
-  if (!range_end.empty()) hash = hash * 31 + std::hash<std::string_view>()(range_end);
+  size_t hash = keyed_hash(key);
+  if (!range_end.empty()) hash = hash * 31 + keyed_hash(range_end);
   return static_cast<uint32_t>(hash ^ hash >> 32);
 }
 }  // namespace

@@ -12,6 +12,7 @@
 #include <string_view>
 #include <vector>
 
+#include "raft/base/keyed_hash.h"
 #include "storage/mvcc/event.h"
 #include "storage/watch/hash_chains.h"
 
@@ -120,7 +121,8 @@ class WatcherSet {
 
   HashChains<Group, &Group::next_of_hash> groups_;
   RangeGroup* ranges_ = nullptr;  ///< the tree's root
-  uint64_t priority_ = 1;
+  /// A client that knew the priorities could choose keys that make the tree a list.
+  uint64_t priority_ = keyed_hash("priority");
   size_t long_range_bytes_ = 0;
 };
 

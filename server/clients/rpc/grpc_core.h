@@ -18,6 +18,7 @@
 #include <unordered_map>
 #include <vector>
 
+#include "raft/base/keyed_hash.h"
 #include "server/clients/rpc/grpc_call.h"
 #include "server/clients/rpc/grpc_limits.h"
 #include "server/clients/rpc/rpc.h"
@@ -168,7 +169,7 @@ class GrpcCore {
   const HttpSite* const site_;
   Http2Head head_;
   nghttp2_session* session_ = nullptr;
-  std::unordered_map<int32_t, std::unique_ptr<GrpcCall>> calls_;
+  std::unordered_map<int32_t, std::unique_ptr<GrpcCall>, KeyedHash> calls_;
   std::unordered_map<uint64_t, GrpcCall*> by_token_;
   std::vector<std::unique_ptr<RpcHandler>> retired_;  ///< handlers that have finished, perhaps inside their own methods
   struct Timer {

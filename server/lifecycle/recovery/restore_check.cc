@@ -10,6 +10,7 @@
 
 #include "raft/base/caught_check.h"
 #include "raft/base/damaged_data.h"
+#include "raft/base/keyed_hash.h"
 #include "server/common/layer.h"
 #include "server/lifecycle/migration/etcd_import.h"
 #include "server/lifecycle/recovery/member_mirror.h"
@@ -97,8 +98,8 @@ class TrialEngine final : public storage::Engine {
 
   std::function<bool()> is_cancelled_;
   std::map<std::string, std::string, std::less<>> rows_;
-  std::unordered_map<std::string, std::string> leased_rows_;  ///< a key -> its newest row in rows_
-  std::string last_row_without_lease_;                        ///< empty if the last row has a lease
+  std::unordered_map<std::string, std::string, KeyedHash> leased_rows_;  ///< a key -> its newest row in rows_
+  std::string last_row_without_lease_;  ///< empty if the last row has a lease
 };
 
 /// Names the file, and replaces the advice for a damaged data directory.

@@ -25,6 +25,7 @@
 #include <vector>
 
 #include "raft/base/bytes.h"
+#include "raft/base/keyed_hash.h"
 #include "raft/base/units.h"
 #include "rendezvous/run/run_book.h"
 #include "server/coordination/calls/proposals.h"
@@ -113,7 +114,7 @@ class AgentLiveness {
   // At every member.
   uint64_t session_;
   uint64_t report_number_ = 0;
-  std::unordered_map<std::string, LocalAgent> local_agents_;
+  std::unordered_map<std::string, LocalAgent, KeyedHash> local_agents_;
   std::vector<std::string> changed_;
   /// Agents whose call was answered, and until when their next call may take before they are reported.
   std::deque<std::pair<Instant, std::string>> between_calls_;
@@ -122,7 +123,7 @@ class AgentLiveness {
   // At the leader.
   bool promoted_ = false;
   std::map<NodeId, Reporter> reporters_;
-  std::unordered_map<std::string, TrackedAgent> tracked_agents_;
+  std::unordered_map<std::string, TrackedAgent, KeyedHash> tracked_agents_;
   std::set<std::pair<Instant, std::string>> deadlines_;
 };
 

@@ -6,7 +6,8 @@
 //   kConfirming  admit() gets a read                     execute_read(), at the read index
 //   kProposed    admit() gets a write, or a read has to  write_applied()
 //                write (Answer::What::kLog)
-//   kParked      there is no answer yet (kWait)          execute_read(), when one of its keys is touched
+//   kParked      there is no answer yet (kWait),         execute_read(), when one of its keys is touched
+//                or no room for it                       or clients have read their answers
 //
 // A call stays at this member when the leader changes. It ends with its answer, at its deadline, or when its
 // client leaves. An agent counts as alive while it has an open call (server/training/calls/agent_liveness.h).
@@ -22,6 +23,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/keyed_hash.h"
 #include "rendezvous/job/job_scans.h"
 #include "server/node/requests/request_queues.h"
 #include "server/training/calls/agent_liveness.h"
@@ -51,10 +53,10 @@ class RallyRequests {
   void write_applied(Call call, rendezvous::Answer answer, const RequestContext& context);
   /// Evaluates the parked calls whose keys were touched, in order of arrival.
   void entries_applied(const Effects& effects, const RequestContext& context);
-  /// Evaluates the gets of the worker store that were parked until their client has read earlier answers.
+  /// Evaluates the calls that were parked until there is room for their answers.
   /// Call this periodically, and when is_retry_due().
   void retry_paused(const RequestContext& context);
-  /// True if some of these gets only wait for the next turn.
+  /// True if some of these calls only wait for the next turn.
   [[nodiscard]] bool is_retry_due() const { return is_retry_due_; }
   void end_turn();
   /// Evaluates all parked calls.
@@ -133,7 +135,7 @@ class RallyRequests {
   ClusterVersion applied_version_ = ClusterVersion::k1;  ///< when entries were last applied
   std::unordered_map<uint64_t, OpenCall> calls_;
   std::map<CallKey, uint64_t> id_of_call_;
-  std::unordered_map<std::string, std::set<uint64_t>> parked_by_key_;
+  std::unordered_map<std::string, std::set<uint64_t>, KeyedHash> parked_by_key_;
   FairQueue<uint64_t> paused_;
   bool is_retry_due_ = false;
   ServiceState service_;
