@@ -11,6 +11,7 @@
 #include "client/cli/options.h"
 #include "client/cli/outage.h"
 #include "client/cli/text.h"
+#include "raft/base/shell_word.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -42,7 +43,7 @@ std::shared_ptr<bool> add_cluster_flag(CLI::App& app) {
 
 Outcome some_failed(const Context& c, bool any) {
   if (!any) return {};
-  return with_outage(c, {kExitError, {}, fmt::format("Some members failed; the reasons are above. `rallypoint status --endpoints={}` shows all members.", fmt::join(c.global.endpoints, ","))});
+  return with_outage(c, {kExitError, {}, fmt::format("Some members failed; the reasons are above. `rallypoint status --endpoints={}` shows all members.", shell_word(fmt::to_string(fmt::join(c.global.endpoints, ","))))});
 }
 
 Run declare_status_of_each(CLI::App& app) {

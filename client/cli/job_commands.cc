@@ -11,6 +11,7 @@
 #include "client/cli/table.h"
 #include "client/cli/text.h"
 #include "client/cli/visible_stream.h"
+#include "raft/base/shell_word.h"
 #include "raft/base/visible_text.h"
 
 namespace rallypoint::client::cli {
@@ -260,7 +261,7 @@ Outcome get_param(Context& c, const ParamOptions& options) {
   }
   if (!response.is_ok()) {
     Outcome outcome = c.failed(response.status());
-    if (response.status().code() == Code::kNotFound) outcome.hint = "`rallypoint job params " + c.arguments[0] + "` lists the parameters.";
+    if (response.status().code() == Code::kNotFound) outcome.hint = "`rallypoint job params " + shell_word(c.arguments[0]) + "` lists the parameters.";
     return outcome;
   }
   return show_param(c, response->param());

@@ -6,6 +6,7 @@
 #include "client/cli/member_choice.h"
 #include "client/cli/options.h"
 #include "client/cli/text.h"
+#include "raft/base/shell_word.h"
 
 namespace rallypoint::client::cli {
 namespace {
@@ -58,7 +59,12 @@ Run declare_add(CLI::App& app) {
     for (const etcdserverpb::Member& member : response->members())
       for (const std::string& url : member.peerurls())
         cluster += (cluster.empty() ? "" : ",") + (member.id() == response->member().id() ? c.arguments[0] : member.name()) + '=' + url;
-    c.out << "\nETCD_NAME=" << go_quoted(c.arguments[0]) << "\nETCD_INITIAL_CLUSTER=" << go_quoted(cluster) << "\nETCD_INITIAL_ADVERTISE_PEER_URLS=" << go_quoted(*urls)
+    // Scripts cut etcdctl's double quotes off or evaluate the lines, so those stay wherever a shell reads them as text.
+    const auto quoted = [](const std::string& text) {
+      const std::string as_in_etcdctl = go_quoted(text);
+      return as_in_etcdctl.find_first_of("$`\\!") == std::string::npos ? as_in_etcdctl : shell_word(text);
+    };
+    c.out << "\nETCD_NAME=" << quoted(c.arguments[0]) << "\nETCD_INITIAL_CLUSTER=" << quoted(cluster) << "\nETCD_INITIAL_ADVERTISE_PEER_URLS=" << quoted(*urls)
           << "\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n";
     return {};
   };

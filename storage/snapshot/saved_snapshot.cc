@@ -5,6 +5,8 @@
 #include <algorithm>
 #include <memory>
 
+#include "raft/base/shell_word.h"
+
 namespace rallypoint::storage {
 namespace {
 constexpr uint64_t kPieceBytes = 64 << 10;
@@ -51,7 +53,7 @@ Status check_saved_database(FileSystem& file_system, const std::string& path, ui
                             std::to_string(kSnapshotDigestBytes) + " bytes belongs; ";
   if (trailing_bytes < kSnapshotDigestBytes) return Status::data_loss(found + "it was cut, so copy it again");
   return Status::data_loss(found + "copy it again, or remove what was appended with `truncate -s " +
-                           std::to_string(*size - trailing_bytes + kSnapshotDigestBytes) + " " + path + "`");
+                           std::to_string(*size - trailing_bytes + kSnapshotDigestBytes) + " " + shell_word(path) + "`");
 }
 
 }  // namespace rallypoint::storage

@@ -64,7 +64,7 @@ def test_chart_has_all_files_of_its_folder(packed: Packed) -> None:
 def test_configuration_file_is_valid_with_and_without_its_comment_signs(deb: Path, binary: str, tmp_path: Path) -> None:
     output("dpkg-deb", "--extract", deb, tmp_path)
     text = (tmp_path / "etc/rallypoint/rallypoint.yaml").read_text()
-    assert {"cors: none", "auto-compaction-retention: 1h"} <= set(text.splitlines())
+    assert "auto-compaction-retention: 1h" in text.splitlines()
     members = [f"--member=n{i}=10.0.0.{i}" for i in (1, 2, 3)]
     output(binary, "certs", "create", "--dir", tmp_path / "etc/rallypoint", *members)
     (tmp_path / "etc/rallypoint/root-password").write_text("secret\n")

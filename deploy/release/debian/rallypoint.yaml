@@ -12,9 +12,6 @@ data-dir: /var/lib/rallypoint
 # Old revisions of keys are deleted after this time. With 0 they stay until the quota is full or a client compacts.
 auto-compaction-retention: 1h
 
-# Web pages of other origins cannot call this member. To allow some, list them.
-cors: none
-
 # The cluster. Each member has its own name and address, and the same initial-cluster.
 # Without the certificates below, write http, and use only a network that you trust.
 #name: n1

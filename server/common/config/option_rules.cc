@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "raft/base/url_text.h"
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/file_options.h"
 #include "server/common/config/security_options.h"
@@ -81,9 +82,7 @@ void complete_initial_cluster(const OptionReading& reading) {
 
 void apply_peer_port_rules(const OptionReading& reading) {
   Options& options = reading.options;
-  const auto is_local = [](const Url& url) {
-    return url.host == "localhost" || url.host == "::1" || url.host.starts_with("127.");
-  };
+  const auto is_local = [](const Url& url) { return url_text::is_loopback_host(url.host); };
   if (std::ranges::all_of(options.listen_peer_urls, is_local) &&
       std::ranges::none_of(options.initial_advertise_peer_urls, is_local))
     reading.warnings.push_back("other members can't reach " + url_list_text(options.listen_peer_urls) +

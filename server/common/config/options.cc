@@ -136,8 +136,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   app.add_flag("--help-markdown", manual, "Print the manual of all options and exit.")->group("About");
   app.add_flag("--check-config", only_checks, "Check the options, files and certificates, and exit without a start.")->group("About");
   app.add_flag("--image-defaults", has_image_defaults,
-               "The container image's argument: unless a flag, a variable or --config-file is given for it, listen on 0.0.0.0:2379, "
-               "keep 1h of history and set --cors=none.")->group("About");
+               "The container image's argument: unless a flag, a variable or --config-file is given for it, listen on 0.0.0.0:2379 "
+               "and keep 1h of history.")->group("About");
   app.add_flag("--embedded", embedded,
                "The argument of torchrun's backend rallypoint-embedded: ignore signals and ordinary members, and end with the parent "
                "process. All data is then removed.")->group("About");

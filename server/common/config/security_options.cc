@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/option_text.h"
+#include "raft/base/url_text.h"
 
 namespace rallypoint::server {
 namespace {
@@ -64,7 +65,7 @@ void check_url_schemes(const OptionReading& reading, const std::string& option, 
 }
 
 bool is_only_local(const Url& url) {
-  return url.is_unix() || url.host == "localhost" || url.host == "::1" || url.host.starts_with("127.");
+  return url.is_unix() || url_text::is_loopback_host(url.host);
 }
 
 /// A certificate without a listener loses nothing while no traffic leaves the machine. A CA always does.

@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "raft/base/damaged_data.h"
+#include "raft/base/shell_word.h"
 #include "raft/base/url_text.h"
 #include "server/coordination/cluster_info.h"
 #include "server/common/obs/logging.h"
@@ -32,7 +33,7 @@ Status check_name(const Options& options, const Identity& found, const pb::Clust
   return Status::failed_precondition("data directory " + options.data_dir + " belongs to member \"" + found.name + "\", but --name is \"" +
                                      options.name + "\"; give the right --name or another --data-dir. " +
                                      (is_swapped ? "Both are members of this cluster, so their directories may have been swapped"
-                                                 : "To rename the member, give --initial-advertise-peer-urls=" + own_urls));
+                                                 : "To rename the member, give --initial-advertise-peer-urls=" + shell_word(own_urls)));
 }
 
 /// Whether --initial-cluster names anybody whom this directory knows, besides this node.

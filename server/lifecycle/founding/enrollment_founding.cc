@@ -6,6 +6,7 @@
 #include "raft/base/cluster_id.h"
 #include "raft/base/reason.h"
 #include "raft/base/server_bug.h"
+#include "raft/base/shell_word.h"
 #include "raft/base/url_text.h"
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/embedded.h"
@@ -307,8 +308,8 @@ Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agree
     const std::string cause =
         "only " + std::to_string(waiting.size()) + " of the " + std::to_string(wanted_) +
         " wanted members run, and the others may have newer data than --restore-from. Start them";
-    return wait_because(best.is_ok() ? cause + ", or run 'rallypoint recover --from " + best->offer->file() +
-                                           "' on " + best->by->self().name()
+    return wait_because(best.is_ok() ? cause + ", or run `rallypoint recover --from " + shell_word(best->offer->file()) +
+                                           "` on " + best->by->self().name()
                                      : cause + ", or lower the wanted size");
   }
   if (best.is_ok()) return choose(*best->by, best->offer->file());

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "raft/base/cluster_id.h"
+#include "raft/base/shell_word.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/founding/etcd_damage.h"
 #include "server/lifecycle/founding/survey.h"
@@ -14,7 +15,7 @@ namespace {
 using EtcdOffers = std::vector<OfferedEtcdData>;
 
 std::string restore_in_spite(const OfferedEtcdData& best) {
-  return "run `rallypoint snapshot restore " + best.offer->folder() + "/snap/db --data-dir NEW` on " +
+  return "run `rallypoint snapshot restore " + shell_word(best.offer->folder() + "/snap/db") + " --data-dir NEW` on " +
          best.by + ", rename the folder member/ on all members, and start them with --data-dir NEW";
 }
 

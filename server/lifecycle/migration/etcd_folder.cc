@@ -5,6 +5,7 @@
 #include <string_view>
 #include <utility>
 
+#include "raft/base/shell_word.h"
 #include "server/common/system/checked_file.h"
 #include "server/common/system/mounts.h"
 #include "server/lifecycle/directory/data_directory.h"
@@ -38,7 +39,7 @@ Status etcd_found(storage::FileSystem& fs, const std::string& member, const std:
   const std::string advice = lacks_etcds_database(fs, member)
                                  ? "It has no " + database + " from which --import-etcd-data could take keys"
                                  : "To take its keys over, stop etcd and start all members with " +
-                                       how_to_start + ", or run `rallypoint snapshot restore " + database +
+                                       how_to_start + ", or run `rallypoint snapshot restore " + shell_word(database) +
                                        " --data-dir NEW`";
   return Status::failed_precondition(member + " holds data of etcd, which a new store would leave unused. " +
                                      advice + ". To begin without the keys of etcd, rename that folder");
@@ -60,7 +61,7 @@ std::filesystem::path normal_data_dir(const Options& options) {
 
 Status wrong_data_dir(const std::string& data_dir, const std::string& other) {
   return Status::failed_precondition("--import-etcd-data finds no data of etcd in " + data_dir + ", but " +
-                                     other + " has some. To use that, give --data-dir=" + other +
+                                     other + " has some. To use that, give --data-dir=" + shell_word(other) +
                                      ". To begin without it, remove --import-etcd-data");
 }
 
@@ -86,7 +87,7 @@ Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs
 }
 
 std::string how_to_import_again(const std::string& member, const std::string& data_dir) {
-  return (member.ends_with(kKeptEtcdFolder) ? "run `rallypoint undo-import --data-dir " + data_dir + "`"
+  return (member.ends_with(kKeptEtcdFolder) ? "run `rallypoint undo-import --data-dir " + shell_word(data_dir) + "`"
                                             : "move all but member/ out of " + data_dir) +
          " on all members, and start them with --import-etcd-data";
 }
@@ -172,7 +173,7 @@ Status check_other_default_directory(const Options& options, storage::FileSystem
     return Status::ok();
   return Status::failed_precondition(
       other.string() + " holds data of Rallypoint, which a start in " + options.data_dir +
-      " would leave unused. To go on with it, give --data-dir=" + other.string() +
+      " would leave unused. To go on with it, give --data-dir=" + shell_word(other.string()) +
       ". To begin without it, rename that directory");
 }
 

@@ -5,6 +5,7 @@
 #include <filesystem>
 #include <string_view>
 
+#include "raft/base/shell_word.h"
 #include "server/common/config/embedded.h"
 #include "server/common/obs/logging.h"
 #include "server/common/system/checked_file.h"
@@ -125,7 +126,7 @@ Status refuse_earlier_marker(const std::string& member, const std::string& forme
   return Status::failed_precondition(member +
                                      " is the marker from before the last restore, and holds no keys. To "
                                      "undo that restore, run `rallypoint snapshot restore " +
-                                     former_data +
+                                     shell_word(former_data) +
                                      " --data-dir NEW` on one member, and start all with --data-dir NEW. To "
                                      "keep the restored data, delete that member/");
 }

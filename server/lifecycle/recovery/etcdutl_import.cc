@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "raft/base/shell_word.h"
 #include "server/common/obs/logging.h"
 #include "server/lifecycle/directory/bootstrap.h"
 #include "server/lifecycle/directory/quarantine.h"
@@ -200,8 +201,8 @@ Result<EtcdutlImport> plan_first_import(const Options& options, storage::FileSys
   }
   return Status::failed_precondition(
       member + " holds a backup that etcdutl has restored, but " + dir +
-      " also holds other data of a member. To start from the backup, run `mkdir NEW && mv " + member +
-      " NEW` and start with --data-dir NEW. To keep the member's data, run `rm -r " + member + "`");
+      " also holds other data of a member. To start from the backup, run `mkdir NEW && mv " + shell_word(member) +
+      " NEW` and start with --data-dir NEW. To keep the member's data, run `rm -r " + shell_word(member) + "`");
 }
 
 }  // namespace

@@ -340,7 +340,7 @@ def test_the_newest_backup_of_all_wanted_members_wins(make_cluster: MakeCluster)
     schedule(last, "new", folder_of(last))
     wipe(*group.nodes)
     start_with_own_folders(group, *group.nodes[:4])
-    assert f"'rallypoint recover --from {old}' on n1" in wait_for_reason(first, "only 4 of the 5 wanted members run")
+    assert f"`rallypoint recover --from {old}` on n1" in wait_for_reason(first, "only 4 of the 5 wanted members run")
     start_with_own_folders(group, last)
     assert_one_cluster(group.nodes, "new")
 
