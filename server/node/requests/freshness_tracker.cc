@@ -18,9 +18,12 @@ bool FreshnessTracker::take_probe_due(Instant now) {
   return true;
 }
 
-void FreshnessTracker::on_read_index(Instant now) {
+void FreshnessTracker::on_read_index(Instant now, std::optional<Duration> took) {
   if (!answered_at_ || now - *answered_at_ >= lag_limit_) contact_since_ = now;
   answered_at_ = now;
+  if (!took || (*took > round_trip_ && now < round_trip_expires_at_)) return;
+  round_trip_ = *took;
+  round_trip_expires_at_ = now + kRoundTripMemory;
 }
 
 void FreshnessTracker::on_probe_applied(Instant asked) {
@@ -32,7 +35,7 @@ void FreshnessTracker::update(const Facts& facts, Instant now) {
   if (has_progress) progress_at_ = now;
   if (has_progress && RALLY_SERVER_BUG(kProgressCountsAsCurrent)) probes_.clear();
   lag_ = probes_.empty() ? Duration() : now - probes_.front();
-  if (lag_ >= kShortLag) long_lag_at_ = now;
+  if (!is_lag_short()) long_lag_at_ = now;
 
   const Freshness freshness = judge(facts, now);
   bool sends_away = freshness != Freshness::kCurrent && facts.may_others_serve;
@@ -51,11 +54,11 @@ Freshness FreshnessTracker::judge(const Facts& facts, Instant now) const {
   // No election explains this lag, and a write that the member proposed now could only time out.
   if (facts.time_without_room >= kShortLag) return Freshness::kStalled;
   const bool is_recovering = state_.freshness == Freshness::kNoContact
-                                 ? lag_ >= kShortLag
+                                 ? !is_lag_short()
                                  : is_lagging() && now - long_lag_at_ < kRecoveryTime;
   if (lag_ < lag_limit_ && !is_recovering) return Freshness::kCurrent;
   if (!has_contact(now)) return state_.is_starting() ? Freshness::kStarting : Freshness::kNoContact;
-  return lag_ >= kShortLag && now - progress_at_ >= lag_limit_ ? Freshness::kStalled : Freshness::kBehind;
+  return !is_lag_short() && now - progress_at_ >= lag_limit_ ? Freshness::kStalled : Freshness::kBehind;
 }
 
 /// After an outage, the first read index may arrive a moment before the entries that it covers.

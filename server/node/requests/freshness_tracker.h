@@ -11,7 +11,8 @@
 //
 // The limit outlasts an election, so requests wait through one. A member that only lacked a leader is current
 // as soon as its lag is short. Any other waits for kRecoveryTime, so that its clients do not move back and
-// forth. A member without data or without room is not current whatever its lag is.
+// forth. No probe is faster than the round trip of its read index, so a short lag is that plus kShortLag.
+// A member without data or without room is not current whatever its lag is.
 //
 // Owned by Requests, single-threaded; pure.
 #pragma once
@@ -50,22 +51,28 @@ class FreshnessTracker {
 
   /// Returns true if the caller must start a probe, and call on_probe_applied(now) at its read index.
   bool take_probe_due(Instant now);
-  /// A leader has confirmed a read index, of a probe or of any other read.
-  void on_read_index(Instant now);
+  /// A leader has confirmed a read index, of a probe or of any other read. It `took` so long, if that is
+  /// known.
+  void on_read_index(Instant now, std::optional<Duration> took);
   void on_probe_applied(Instant asked);
   /// Decides state() and lag(). Call it after the ready probes were applied.
   void update(const Facts& facts, Instant now);
 
   [[nodiscard]] ServiceState state() const { return state_; }
   [[nodiscard]] Duration lag() const { return lag_; }
+  /// A member with this lag is not current.
+  [[nodiscard]] Duration lag_limit() const { return lag_limit_; }
   /// True if the member hears its leader, but does not apply the log in time.
   [[nodiscard]] bool is_lagging() const;
 
  private:
   /// Further probes replace the second oldest, which can only make the lag seem shorter for a moment.
   static constexpr size_t kProbesMax = 64;
+  /// The shortest round trip counts for so long. The longer ones include the time in queues.
+  static constexpr Duration kRoundTripMemory = Duration::seconds(5);
 
   [[nodiscard]] Freshness judge(const Facts& facts, Instant now) const;
+  [[nodiscard]] bool is_lag_short() const { return lag_.us < round_trip_.us + kShortLag.us; }
   [[nodiscard]] bool has_contact(Instant now) const;
 
   Duration lag_limit_;
@@ -75,9 +82,11 @@ class FreshnessTracker {
   Instant next_probe_at_;
   std::optional<Instant> answered_at_;  ///< The time of the newest read index.
   Instant contact_since_;               ///< The time of the first read index after a loss of contact.
+  Duration round_trip_;                 ///< The shortest recent time to get a read index.
+  Instant round_trip_expires_at_;
   Index applied_;
   Instant progress_at_;  ///< When applied_ last grew.
-  Instant long_lag_at_;  ///< When the lag was last at least kShortLag.
+  Instant long_lag_at_;  ///< When the lag was last not short.
 };
 
 }  // namespace rallypoint::server

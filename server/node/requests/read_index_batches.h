@@ -47,9 +47,12 @@ class ReadIndexBatches {
     return next_id_++;
   }
 
-  /// Records the read index of a batch. Unknown ids are ignored.
-  void confirm(uint64_t id, Index index) {
-    if (const auto it = batches_.find(id); it != batches_.end()) it->second.index = index;
+  /// Records the read index of a batch, and returns how long it took. Unknown ids are ignored.
+  std::optional<Duration> confirm(uint64_t id, Index index, Instant now) {
+    const auto it = batches_.find(id);
+    if (it == batches_.end()) return std::nullopt;
+    it->second.index = index;
+    return now - it->second.started;
   }
 
   /// Moves the reads of a batch into the next one. Unknown ids are ignored.

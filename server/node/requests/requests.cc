@@ -334,7 +334,9 @@ void Requests::read_timed_out(const WaitingRead& read, Instant now, const RaftPo
 
 void Requests::tick(const StateMachine& machine, Instant now, const RaftPosition& at) {
   expire(now, at);
-  queues_.reads.retry_overdue(now, limits_.retry_after);
+  // A retry discards the answer to the first try, so it must leave time for the round trips of distant
+  // members.
+  queues_.reads.retry_overdue(now, std::max(limits_.retry_after, Duration{freshness_.lag_limit().us / 2}));
   v3_.tick({machine, now, at});
   service_->step(CallService::Step::kSlowTick, {machine, now, at});
 }

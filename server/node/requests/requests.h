@@ -94,8 +94,7 @@ class Requests {
   /// Returns the id under which to request a read index for the new reads, or 0 if none is due.
   uint64_t start_read_batch(Instant now) { return queues_.reads.start_batch(now); }
   void confirm_read_batch(uint64_t id, Index index, Instant now) {
-    queues_.reads.confirm(id, index);
-    freshness_.on_read_index(now);
+    freshness_.on_read_index(now, queues_.reads.confirm(id, index, now));
   }
   /// Raft has refused this read index. Its reads wait for the next one.
   void retry_read_batch(uint64_t id) { queues_.reads.retry_batch(id); }

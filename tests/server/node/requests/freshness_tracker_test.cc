@@ -12,11 +12,11 @@ class FreshnessTest : public testing::Test {
  protected:
   enum class Link : uint8_t { kWorks, kCut, kStalled };
 
-  /// Each probe is answered at once, and applied after `delay`.
+  /// Each probe is answered within round_trip_, and applied after `delay`.
   void run(Duration time, Link link = Link::kWorks, Duration delay = {}) {
     for (const Instant end = now_ + time; now_ < end; now_ = now_ + Duration::millis(10)) {
       if (tracker_.take_probe_due(now_)) probes_.push_back(now_);
-      if (link != Link::kCut && !probes_.empty()) tracker_.on_read_index(now_);
+      if (link != Link::kCut && !probes_.empty()) tracker_.on_read_index(now_, round_trip_);
       if (link == Link::kWorks) facts_.applied = facts_.applied + 1;
       for (; link == Link::kWorks && !probes_.empty() && probes_.front() + delay <= now_; probes_.pop_front())
         tracker_.on_probe_applied(probes_.front());
@@ -33,6 +33,7 @@ class FreshnessTest : public testing::Test {
   FreshnessTracker::Facts facts_;
   Instant now_{1'000'000};
   std::deque<Instant> probes_;
+  Duration round_trip_;
 };
 
 TEST_F(FreshnessTest, RequestsWaitThroughAnElection) {
@@ -75,6 +76,17 @@ TEST_F(FreshnessTest, AMemberThatWasBehindMustStayCloseForAWhile) {
   expect(Freshness::kBehind, true);
   run(Duration::millis(600));
   expect(Freshness::kCurrent, false);
+}
+
+TEST_F(FreshnessTest, TheWayBackAllowsForTheRoundTrip) {
+  for (const Link fault : {Link::kStalled, Link::kCut})
+    for (const int64_t milliseconds : {640, 1200}) {
+      round_trip_ = Duration::millis(milliseconds);
+      run(Duration::seconds(6), fault);
+      EXPECT_FALSE(tracker_.state().is_current());
+      run(Duration::seconds(8), Link::kWorks, round_trip_);
+      expect(Freshness::kCurrent, false);
+    }
 }
 
 TEST_F(FreshnessTest, APauseOfTheProcessIsNoLag) {

@@ -31,12 +31,12 @@ TEST_F(ReadIndexBatchesTest, OneBatchIsUnderWayAndWhatComesMeanwhileSharesTheNex
   batches.add({2});
   batches.add({3});
   EXPECT_EQ(batches.start_batch(at(101)), 0);
-  batches.confirm(first, Index(7));
+  batches.confirm(first, Index(7), at(110));
   EXPECT_EQ(ready(6), std::vector<int>());
   EXPECT_EQ(ready(7), std::vector<int>{1});
   const uint64_t second = batches.start_batch(at(101));
   ASSERT_GT(second, first);
-  batches.confirm(second, Index(7));
+  EXPECT_EQ(batches.confirm(second, Index(7), at(110)), Duration::millis(9));
   EXPECT_EQ(ready(7), (std::vector<int>{2, 3}));
   EXPECT_TRUE(batches.is_empty());
 }
@@ -45,18 +45,18 @@ TEST_F(ReadIndexBatchesTest, PollsWaitToShareABatchUnlessAnotherReadStartsOne) {
   batches.add({1}, true);
   const uint64_t first = batches.start_batch(at(100));
   ASSERT_NE(first, 0) << "alone, long after the batch before: it need not wait";
-  batches.confirm(first, Index(1));
+  batches.confirm(first, Index(1), at(110));
   batches.add({2}, true);
   batches.add({3}, true);
   EXPECT_EQ(batches.start_batch(at(104)), 0);
   const uint64_t second = batches.start_batch(at(108));
   ASSERT_NE(second, 0);
-  batches.confirm(second, Index(1));
+  batches.confirm(second, Index(1), at(110));
   EXPECT_EQ(ready(1), (std::vector<int>{1, 2, 3}));
   batches.add({4}, true);
   EXPECT_EQ(batches.start_batch(at(109)), 0);
   batches.add({5});
-  batches.confirm(batches.start_batch(at(109)), Index(1));
+  batches.confirm(batches.start_batch(at(109)), Index(1), at(110));
   EXPECT_EQ(ready(1), (std::vector<int>{4, 5}));
 }
 
@@ -66,9 +66,9 @@ TEST_F(ReadIndexBatchesTest, ALostBatchIsAskedForAgainAtOnceAndItsLateAnswerServ
   batches.retry_batch(lost);
   const uint64_t again = batches.start_batch(at(101));
   ASSERT_GT(again, lost);
-  batches.confirm(lost, Index(1));
+  batches.confirm(lost, Index(1), at(110));
   EXPECT_EQ(ready(1), std::vector<int>());
-  batches.confirm(again, Index(1));
+  batches.confirm(again, Index(1), at(110));
   EXPECT_EQ(ready(1), std::vector<int>{1});
 }
 
@@ -90,13 +90,13 @@ TEST_F(ReadIndexBatchesTest, CancellingAReadDoesNotVisitTheOthers) {
   const uint64_t batch = observed.start_batch(at(100));
   for (uint64_t token = 1; token < 2000; ++token) observed.cancel({nullptr, token});
   EXPECT_LE(looks, 4000u);
-  observed.confirm(batch, Index(1));
+  observed.confirm(batch, Index(1), at(110));
   EXPECT_EQ(observed.take_ready(Index(1)).size(), 1u);
 }
 
 TEST_F(ReadIndexBatchesTest, ManyReadyReadsAreServedInSeveralTurnsAndALaterReadIsNotAmongThem) {
   for (int i = 0; i < 600; ++i) batches.add({i});
-  batches.confirm(batches.start_batch(at(100)), Index(1));
+  batches.confirm(batches.start_batch(at(100)), Index(1), at(110));
   EXPECT_EQ(ready(1).size(), 512u);
   batches.add({600});
   EXPECT_TRUE(batches.has_ready());
