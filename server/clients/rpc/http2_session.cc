@@ -88,7 +88,9 @@ void Http2Session::read() {
   FloodMark& mark = *account_->flood_mark();
   const bool is_overloaded = mark.is_set();
   pacer_.set_overloaded(is_overloaded);
-  mark.set_is_behind(is_overloaded && pacer_.is_behind(now()));
+  const Instant began = now();
+  mark.set_backlog_age(pacer_.backlog_age(core_.lacks_streams(), began));
+  mark.set_is_behind(is_overloaded && pacer_.is_behind(began));
   const uint64_t enough = core_.frames() + InputPacer::kFullTurn.frames;
   for (size_t reads = 1; read_once(); ++reads)
     if (!is_overloaded || reads == kOverloadedReadsMax || core_.frames() >= enough || receives_much()) return read_later();

@@ -56,6 +56,13 @@ class InputPacer {
     if (!unread_since_) unread_since_ = now;
     return now - *unread_since_ >= kBehindAfter;
   }
+  /// For how long calls have been waiting in the socket, or in the client because it `lacks_streams`. Call
+  /// this before each read.
+  Duration backlog_age(bool lacks_streams, Instant now) {
+    if (now >= backlog_lasts_until_) backlog_since_ = unread_since_.value_or(now);
+    if (is_behind(now) || lacks_streams) backlog_lasts_until_ = now + kFloodMemory;
+    return now - backlog_since_;
+  }
   /// The connection has no more input for now.
   void on_drained() {
     backlog_frames_ = 0;
@@ -86,6 +93,8 @@ class InputPacer {
   Instant active_until_;
   bool is_overloaded_ = false;
   std::optional<Instant> unread_since_;
+  Instant backlog_since_;
+  Instant backlog_lasts_until_;  ///< A client that is slow for a moment does not end its backlog.
 };
 
 }  // namespace rallypoint::server

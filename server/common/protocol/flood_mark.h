@@ -34,6 +34,8 @@ class FloodMark {
   void set_has_enough(bool has_enough) { has_enough_ = has_enough; }
   /// Returns how many writes were refused since the last call.
   uint64_t take_refused() { return refused_.exchange(0); }
+  /// The longest time that a call can have waited in the client or in the socket.
+  [[nodiscard]] Duration backlog_age() const { return {backlog_age_us_.load()}; }
   /// True if a connection has closed since the last call.
   bool take_closed() { return is_closed_.exchange(false); }
 
@@ -41,6 +43,7 @@ class FloodMark {
   [[nodiscard]] bool is_set() const { return timeout_max_us_ != 0; }
   /// True while its socket has not been empty for a long time.
   void set_is_behind(bool is_behind) { is_behind_.store(is_behind, std::memory_order_relaxed); }
+  void set_backlog_age(Duration age) { backlog_age_us_.store(age.us, std::memory_order_relaxed); }
   /// True if the write must be refused. Only the node knows the time of one whose `timeout` is 0.
   bool refuse(auth::Caller caller, size_t bytes, Duration timeout) {
     if (timeout.us <= 0 || timeout.us > timeout_max_us_ || bytes > kBytesMax || caller != caller_)
@@ -53,12 +56,13 @@ class FloodMark {
   void on_closed() {
     clear();
     is_behind_ = false;
+    backlog_age_us_ = 0;
     is_closed_ = true;
   }
 
  private:
   std::atomic<auth::Caller> caller_ = auth::Caller::kAnonymous;
-  std::atomic<int64_t> timeout_max_us_ = 0;
+  std::atomic<int64_t> timeout_max_us_ = 0, backlog_age_us_ = 0;
   std::atomic<uint64_t> refused_ = 0;
   std::atomic<bool> has_enough_ = false, is_behind_ = false, is_closed_ = false;
 };

@@ -155,10 +155,10 @@ std::optional<Proposals::Waiter> Proposals::finish(uint64_t sequence) {
 
 bool Proposals::withdraw(const Call& call, Kind kind) {
   if (queue_.withdraw(call, kind, now_)) return true;
-  // Its answer will come too late. If the writes wait in the socket and not here, nothing else shows that.
+  // If the writes run out of time in the socket and not here, only their cancels show that.
   if (const auto it = writes_.find_call(call);
       it != writes_.end() && it->second.kind == kind && window_.is_advancing(now_))
-    queue_.note_failure(it->second, now_);
+    queue_.note_cancel(it->second, now_);
   return false;
 }
 

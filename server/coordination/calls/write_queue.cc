@@ -10,8 +10,6 @@ namespace {
 /// Writes of this size have a line of their own, so that the small ones of their connection overtake them.
 constexpr uint64_t kBulkWriteCost = 64 << 10;
 constexpr Duration kRefusalMarginMax = Duration::millis(100);
-/// A write that is cancelled after this wait may have run out of time in its client.
-constexpr Duration kCancelledLate = Duration::millis(100);
 /// An ordered write waits so much longer in an outage, because its retry would lose its place.
 constexpr Duration kOrderedOutageMax = Duration::seconds(60);
 /// A large write may go out of turn after this time. Then the lines get so many times its cost.
@@ -56,6 +54,14 @@ void WriteQueue::note_failure(const PendingWrite& write, Instant now) {
   failures.last = now;
   failures.longest_timeout = std::max(failures.longest_timeout, timeout_of(write));
   if (find_overload(write) != nullptr) set_mark(write, failures);
+}
+
+/// gRPC's clients also cancel at their deadline, which comes before ours if the call has waited on its way
+/// here.
+void WriteQueue::note_cancel(const PendingWrite& write, Instant now) {
+  const FloodMark* const mark = write.call.account.flood_mark();
+  const Instant earliest_start = write.added - (mark != nullptr ? mark->backlog_age() : Duration());
+  if ((now - earliest_start).us >= timeout_of(write).us / 10 * 9) note_failure(write, now);
 }
 
 void WriteQueue::push(PendingWrite write, bool is_advancing) {
@@ -155,7 +161,7 @@ bool WriteQueue::withdraw(const Call& call, PendingWrite::Kind kind, Instant now
   const auto it = writes_.find_call(call);
   if (it == writes_.end() || it->second.write.kind != kind) return false;
   const PendingWrite write = remove(it);
-  if (now - write.added >= kCancelledLate) note_failure(write, now);
+  note_cancel(write, now);
   // A client that has given up all its writes, as by closing its connection, has not gone on sending.
   const auto failures = failures_.find(sender_of(write));
   if (failures != failures_.end() && !failures->second.overloaded_since &&

@@ -47,8 +47,8 @@ class WriteQueue {
   std::optional<PendingWrite> take_refused(Instant now, Duration delay);
   /// Removes a write whose deadline has passed. It replaces take_refused() while the cluster applies nothing.
   std::optional<PendingWrite> take_expired(Instant now);
-  /// The write has run out of time, here or in its client.
-  void note_failure(const PendingWrite& write, Instant now);
+  /// Its client has cancelled the write. That is a failure only if its time can have run out.
+  void note_cancel(const PendingWrite& write, Instant now);
   /// Returns true if it has removed a write of this call and kind.
   bool withdraw(const Call& call, PendingWrite::Kind kind, Instant now);
 
@@ -75,6 +75,8 @@ class WriteQueue {
     std::optional<Instant> waits_since;       ///< since when such writes have waited without a break
   };
 
+  /// The write has run out of time, here or in its client.
+  void note_failure(const PendingWrite& write, Instant now);
   /// The failures that make this write one of an overloaded line, or null.
   Failures* find_overload(const PendingWrite& write);
   static void set_mark(const PendingWrite& write, const Failures& failures);

@@ -189,6 +189,23 @@ TEST(InputPacer, IsBehindUntilTheSocketIsEmpty) {
   EXPECT_FALSE(pacer.is_behind(later));
 }
 
+TEST(InputPacer, ABacklogLastsWhileInputIsUnreadOrStreamsAreUsedUp) {
+  InputPacer pacer;
+  Instant now{1};
+  const auto age_after = [&](int seconds, bool is_drained, bool lacks_streams) {
+    Duration age;
+    for (int i = 0; i < 10 * seconds; ++i) {
+      age = pacer.backlog_age(lacks_streams, now = now + Duration::millis(100));
+      if (is_drained) pacer.on_drained();
+    }
+    return age;
+  };
+  EXPECT_EQ(age_after(5, /*is_drained=*/true, /*lacks_streams=*/false), Duration());
+  EXPECT_EQ(age_after(5, /*is_drained=*/false, /*lacks_streams=*/false), Duration::millis(4900));
+  EXPECT_EQ(age_after(5, /*is_drained=*/true, /*lacks_streams=*/true), Duration::millis(9900));
+  EXPECT_EQ(age_after(2, /*is_drained=*/true, /*lacks_streams=*/false), Duration());
+}
+
 TEST(InputPacer, RemembersAFloodBetweenBurstsButDoesNotAddUpSmallOnes) {
   InputPacer pacer;
   auto is_paced_after = [&, others = uint64_t{0}](uint64_t frames, Instant now) mutable {

@@ -138,9 +138,23 @@ TEST_F(OverloadedMember, ABurstSucceedsRightAfterOtherWritesHaveRunOutOfTime) {
   EXPECT_EQ(flood.applied.size(), 3000U);
 }
 
+TEST_F(OverloadedMember, CancellationsLongBeforeTheDeadlineFailNoOtherWrite) {
+  send(flood, 1000);
+  run(300);
+  accounts[1000].flood_mark()->set_backlog_age(Duration::seconds(1));
+  // The first of them are in the log, and the others wait for it.
+  for (uint64_t token = 300; token < 700; ++token) proposals.withdraw({nullptr, token}, Proposals::Kind::kV3);
+  send(flood, 2000);
+  run(200, 10);
+  run(4000);
+  EXPECT_EQ(flood.refused + flood.timed_out, 0U);
+  EXPECT_TRUE(std::ranges::is_sorted(flood.applied));
+}
+
 TEST_F(OverloadedMember, CancellationsInAnOutageFailNoLaterWrite) {
   is_stalled = true;
   send(flood, 1000);
+  accounts[1000].flood_mark()->set_backlog_age(flood.timeout);
   run(1500);
   for (uint64_t token = 900; token < 950; ++token)
     ASSERT_TRUE(proposals.withdraw({nullptr, token}, Proposals::Kind::kV3));
@@ -154,6 +168,7 @@ TEST_F(OverloadedMember, AConnectionWhoseAnswersComeTooLateLosesTheBacklogOfItsS
   send(flood, 20);
   run(2);
   FloodMark& mark = *accounts[1000].flood_mark();
+  mark.set_backlog_age(flood.timeout);
   for (uint64_t token = 2; token < 2 + WriteQueue::kLineFailures; ++token) {
     EXPECT_FALSE(mark.is_set());
     EXPECT_FALSE(proposals.withdraw({nullptr, token}, Proposals::Kind::kV3));
@@ -189,6 +204,7 @@ TEST_F(OverloadedMember, AWriteThatItsClientWouldRepeatKeepsItsWholeTime) {
 TEST_F(OverloadedMember, AnOrderedStreamKeepsItsOrderAfterManyCancellations) {
   flood.traits.ordered_stream = 5;
   send(flood, 1000);
+  accounts[1000].flood_mark()->set_backlog_age(flood.timeout);
   run(200);
   for (uint64_t token = 900; token < 950; ++token)
     ASSERT_TRUE(proposals.withdraw({nullptr, token}, Proposals::Kind::kV3));
