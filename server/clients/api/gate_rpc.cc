@@ -137,6 +137,8 @@ class Gate::GuardedRpc final : public RpcHandler {
     rpc.observe_result([this](int code) {
       is_finished_ = true;
       if (code == static_cast<int>(Code::kUnavailable)) expect_return();
+      if (code == static_cast<int>(Code::kOk) && is_login() && rpc_.returning_calls() != nullptr)
+        rpc_.returning_calls()->on_login(rpc_.now());
       if (audited_) std::exchange(audited_, nullptr)->record.result = code_name(static_cast<Code>(code));
     });
   }
@@ -186,7 +188,8 @@ class Gate::GuardedRpc final : public RpcHandler {
       return;
     }
     // A write that has returned would fail if it were sent away again.
-    if (has_returned_ && !is_repeated() && v3::failover_of(rpc_, state) == v3::Failover::kEtcdGo) return;
+    const bool is_write = !is_repeated() && !method_.held;
+    if (has_returned_ && is_write && v3::failover_of(rpc_, state) == v3::Failover::kEtcdGo) return;
     if (handler_) {
       handler_->on_not_current(state);
     } else if (has_begun_ && !is_held_ && !waiting_.empty() &&
@@ -213,6 +216,9 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   [[nodiscard]] bool is_keep_alive() const {
     return method_.request == etcdserverpb::LeaseKeepAliveRequest::descriptor();
+  }
+  [[nodiscard]] bool is_login() const {
+    return method_.request == etcdserverpb::AuthenticateRequest::descriptor();
   }
   [[nodiscard]] bool loses_lease_by_waiting(ServiceState state) const {
     return is_keep_alive() && state.freshness != Freshness::kBehind &&
@@ -243,8 +249,6 @@ class Gate::GuardedRpc final : public RpcHandler {
     has_begun_ = true;
     const ServiceState state = gate_.backend_.service_state();
     const Instant now = try_.arrived = rpc_.now();
-    if (is_stranded_keep_alive() && rpc_.returning_calls()->must_delay_keep_alive())
-      return hold(ReturningCalls::kReopenTime, state);
     if (!must_refuse(state, message)) return admit();
     has_returned_ = has_no_other_member(state, message);
     Duration time = try_.hold;
@@ -261,13 +265,9 @@ class Gate::GuardedRpc final : public RpcHandler {
   void hold_while_not_current(Duration time, ServiceState state) {
     const Duration step = std::min(time, kRecheckInterval);
     hold_left_ = {time.us - step.us};
-    hold(step, state);
-  }
-
-  void hold(Duration time, ServiceState state) {
     is_held_ = true;
     held_in_ = state;
-    rpc_.wake_after(time);
+    rpc_.wake_after(step);
   }
 
   void remember_refusal() {
@@ -276,15 +276,19 @@ class Gate::GuardedRpc final : public RpcHandler {
 
   /// The Go client may try again. A call that was served as a last resort need not prove that anew.
   void expect_return() {
-    if (is_stranded_keep_alive()) rpc_.returning_calls()->on_ended_keep_alive(rpc_.now());
     if (has_returned_) remember_refusal();
+    if (is_keep_alive() || is_watch()) expect_next_stream();
   }
 
-  /// True for the Go client's stream of renewals at a member that can neither answer nor relay them.
-  [[nodiscard]] bool is_stranded_keep_alive() const {
+  void expect_next_stream() {
     const ServiceState state = gate_.backend_.service_state();
-    return is_keep_alive() && state.sends_away && state.freshness == Freshness::kNoContact &&
-           v3::failover_of(rpc_) == v3::Failover::kEtcdGo && rpc_.returning_calls() != nullptr;
+    ReturningCalls* calls = rpc_.returning_calls();
+    if (!state.sends_away || calls == nullptr || v3::failover_of(rpc_) != v3::Failover::kEtcdGo) return;
+    // In this state, the member can neither answer nor relay renewals.
+    if (is_keep_alive() && state.freshness == Freshness::kNoContact) calls->on_ended_keep_alive(rpc_.now());
+    const uint64_t token_hash = std::hash<std::string_view>()(rpc_.metadata("token"));
+    if (const auto time = calls->on_ended_stream({is_keep_alive(), token_hash, try_.arrived}, rpc_.now()))
+      rpc_.divert_new_calls(*time);
   }
 
   /// Our client says so itself. For the Go client, this counts the tries of the call.

@@ -72,6 +72,8 @@ void GrpcCall::wake_after(Duration delay) {
 
 ReturningCalls* GrpcCall::returning_calls() { return &core_.returning_calls_; }
 
+void GrpcCall::divert_new_calls(Duration time) { core_.divert_new_calls(time); }
+
 Instant GrpcCall::now() const { return core_.host_.now(); }
 
 const ClientPeer& GrpcCall::peer() const { return core_.host_.peer(); }

@@ -33,6 +33,7 @@ class GrpcCall final : public Rpc {
   [[nodiscard]] Duration time_left() const override;
   void wake_after(Duration delay) override;
   [[nodiscard]] ReturningCalls* returning_calls() override;
+  void divert_new_calls(Duration time) override;
   [[nodiscard]] Instant now() const override;
   Backend& backend() override;
   [[nodiscard]] const ClientPeer& peer() const override;

@@ -67,7 +67,8 @@ struct GrpcCallbacks {
       case NGHTTP2_SETTINGS:
         self.greeted_ = true;
         // Unlike TCP's measure, this one includes proxies.
-        if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0) self.returning_calls_.set_round_trip(self.host_.now() - self.opened_at_);
+        if ((frame->hd.flags & NGHTTP2_FLAG_ACK) != 0 && self.diverted_at_.us == 0)
+          self.returning_calls_.set_round_trip(self.host_.now() - self.opened_at_);
         return self.count_control() ? 0 : NGHTTP2_ERR_CALLBACK_FAILURE;
       case NGHTTP2_PING:
         ++self.pings_;
@@ -432,7 +433,7 @@ void GrpcCore::retire(GrpcCall& call) {
 void GrpcCore::schedule(Instant at, int32_t stream) {
   if (timers_.size() >= prune_timers_at_) {
     // Those of calls that have ended: clients ask for minutes and are answered in milliseconds.
-    std::erase_if(timers_, [&](const Timer& timer) { return timer.stream != kConnectionTimer && !calls_.contains(timer.stream); });
+    std::erase_if(timers_, [&](const Timer& timer) { return timer.stream > kConnectionTimer && !calls_.contains(timer.stream); });
     std::make_heap(timers_.begin(), timers_.end());
     prune_timers_at_ = kTimersMin + 2 * timers_.size();
   }
@@ -448,6 +449,7 @@ void GrpcCore::on_time(Instant now) {
     std::pop_heap(timers_.begin(), timers_.end());
     timers_.pop_back();
     if (stream == kConnectionTimer) paused_ = false;
+    if (stream == kDiversionTimer) advance_diversion(now);
     auto it = calls_.find(stream);
     if (it == calls_.end() || it->second->finished_) continue;
     GrpcCall& call = *it->second;
@@ -480,6 +482,22 @@ void GrpcCore::ping() { nghttp2_submit_ping(session_, NGHTTP2_FLAG_NONE, nullptr
 
 void GrpcCore::go_away() {
   nghttp2_submit_goaway(session_, NGHTTP2_FLAG_NONE, nghttp2_session_get_last_proc_stream_id(session_), NGHTTP2_NO_ERROR, nullptr, 0);
+}
+
+/// A call that waits for a stream has not begun, so gRPC's client picks another connection for it at the GOAWAY. A GOAWAY
+/// alone would not do, because the client is connected again long before its next call.
+void GrpcCore::divert_new_calls(Duration time) {
+  if (diverted_at_.us != 0 || stopping_) return;
+  const nghttp2_settings_entry no_streams{NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS, 0};
+  nghttp2_submit_settings(session_, NGHTTP2_FLAG_NONE, &no_streams, 1);
+  diverted_at_ = host_.now() + time;
+  advance_diversion(host_.now());
+}
+
+void GrpcCore::advance_diversion(Instant now) {
+  constexpr Duration kRecoveryCheckInterval = Duration::millis(50);
+  if (now >= diverted_at_ || !host_.backend().service_state().sends_away) return go_away();
+  schedule(now + kRecoveryCheckInterval, kDiversionTimer);
 }
 
 bool GrpcCore::has_short_call() const {

@@ -82,6 +82,8 @@ class GrpcCore {
   void lost();
   /// Tells the client to make its next calls elsewhere. The open ones go on.
   void go_away();
+  /// See Rpc::divert_new_calls().
+  void divert_new_calls(Duration time);
   /// Whether a call is open that has one answer and does not wait for what others do.
   [[nodiscard]] bool has_short_call() const;
   /// Graceful: every open call ends with Unavailable, and the client is told to go elsewhere.
@@ -111,6 +113,8 @@ class GrpcCore {
   [[nodiscard]] bool is_http_only() const { return http_requests_ != 0 && http_requests_ == requests_; }
   [[nodiscard]] bool awaits_node() const { return !by_token_.empty(); }
   [[nodiscard]] size_t calls() const { return calls_.size(); }
+  /// True if the client may have used up its streams. It also counts those whose answers are on their way.
+  [[nodiscard]] bool lacks_streams() const { return calls_.size() > limits_.streams_max / 4 * 3; }
   [[nodiscard]] uint64_t requests() const { return requests_; }
   [[nodiscard]] uint64_t pings() const { return pings_; }
   [[nodiscard]] uint64_t frames() const { return frames_; }
@@ -161,6 +165,7 @@ class GrpcCore {
   void retire(GrpcCall& call);
   void give_up(uint32_t error_code, std::string_view reason);
   void schedule(Instant at, int32_t stream);
+  void advance_diversion(Instant now);
 
   Host& host_;
   const RpcTable& table_;
@@ -178,6 +183,7 @@ class GrpcCore {
     bool operator<(const Timer& other) const { return other.at < at; }
   };
   static constexpr int32_t kConnectionTimer = 0;  ///< in place of a stream: ends the pause
+  static constexpr int32_t kDiversionTimer = -1;  ///< in place of a stream: see advance_diversion()
   static constexpr size_t kTimersMin = 64;
   std::vector<Timer> timers_;       ///< a heap, the next one first
   size_t prune_timers_at_ = kTimersMin;
@@ -192,6 +198,7 @@ class GrpcCore {
   uint64_t requests_ = 0, http_requests_ = 0, pings_ = 0, frames_ = 0;
   Instant resets_paid_at_;          ///< when the resets so far would have ended at the allowed rate
   Instant paused_until_;            ///< 0 = the input need not wait
+  Instant diverted_at_;             ///< 0 = divert_new_calls() was not called
   Instant second_began_;            ///< of controls_
   uint32_t controls_ = 0;
   bool ping_is_due_ = false;        ///< data has moved since the last ping; grpc-go then pings to measure the bandwidth

@@ -13,9 +13,11 @@
 // refusals.
 //
 // The client takes its endpoints in turn, and opens a stream of renewals again 0.5 s after an error. Since
-// refused calls skip this member, a program that makes its calls in pairs would send that stream here each
-// time, and lose its lease. So refusals wait until the stream is open again, and the turn stays with the next
-// member. One pair in that time never gets here, so every third stream is delayed to change the rhythm.
+// refused calls skip this member, any other call would give it the turn again. So refusals wait until the
+// stream is open again, and the turn stays with the next member.
+//
+// But the client logs in before each stream. With two endpoints, the other member then gets each login, and
+// this one each stream. No answer can change that order, so the connection diverts the next stream.
 //
 // Owned by the connection; the net loop's thread only. Pure.
 #pragma once
@@ -72,7 +74,17 @@ class ReturningCalls {
   void on_returned_stream(Instant now) { depends_until_ = now + kShortMemory; }
   [[nodiscard]] bool depends_on_member(Instant now) const { return now < depends_until_; }
 
-  [[nodiscard]] bool must_delay_keep_alive() { return keep_alives_++ % 3 == 0; }
+  struct Stream {
+    bool is_keep_alive = false;  ///< Otherwise it is a watch.
+    uint64_t token_hash = 0;
+    Instant arrived;
+  };
+  /// This member has answered a login.
+  void on_login(Instant now) { logs_in_here_until_ = now + kStreamGapMax; }
+  /// The member has sent the stream away. If the client would only come back with it, this returns for how
+  /// long the connection must divert new calls.
+  [[nodiscard]] std::optional<Duration> on_ended_stream(const Stream& stream, Instant now);
+
   void on_ended_keep_alive(Instant now) { reopened_at_ = now + kReopenTime; }
   /// A call keeps half of its `time_left` for another member. Zero means that it has no deadline.
   [[nodiscard]] Duration time_to_reopening(Duration time_left, Instant now) const {
@@ -82,6 +94,13 @@ class ReturningCalls {
 
  private:
   static constexpr Duration kShortMemory = Duration::seconds(1);
+  /// The client's pause and a login at a distant member take less.
+  static constexpr Duration kStreamGapMax = Duration::millis(2500);
+
+  struct EndedStream {
+    Instant at;
+    uint64_t token_hash = 0;
+  };
 
   struct Refused {
     Try call;
@@ -96,7 +115,8 @@ class ReturningCalls {
   Duration round_trip_;
   int64_t newest_revision_ = 0;
   Instant depends_until_;
-  uint32_t keep_alives_ = 0;
+  Instant logs_in_here_until_;
+  std::optional<EndedStream> ended_keep_alive_, ended_watch_;
   Instant reopened_at_;
 };
 

@@ -61,6 +61,9 @@ class Rpc : public Requester {
   virtual void wake_after(Duration delay) { (void)delay; }
   /// That of the connection. It is null for the JSON gateway.
   [[nodiscard]] virtual ReturningCalls* returning_calls() { return nullptr; }
+  /// The client's new calls on this connection wait for so long, or until the member is current, and then take another
+  /// connection. Its open calls go on.
+  virtual void divert_new_calls(Duration /*time*/) {}
   /// The clock of time_left() and wake_after().
   [[nodiscard]] virtual Instant now() const { return {}; }
 

@@ -116,8 +116,8 @@ class GatewayCall final : public Exchange, public Rpc {
   void on_wake() override {
     if (over_) return;
     if (end_ && std::chrono::steady_clock::now() >= *end_) return fail({Code::kDeadlineExceeded, "context deadline exceeded"});
+    if (end_) wake_after(Duration::seconds(3600));  // The handler may replace this with an earlier time.
     handler_->on_wake();
-    if (!over_ && end_) wake_after(Duration::seconds(3600));
   }
   void on_gone() override {
     if (over_) return;

@@ -1,6 +1,7 @@
 #include "server/clients/api/v3/queue.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "server/clients/api/v3/lease_id.h"
 
@@ -12,12 +13,21 @@ namespace {
 
 constexpr int64_t kLeaseTtl = 60;  // seconds, of a session that the client did not bring
 constexpr Duration kRenewAtLeast = Duration::millis(500);
+constexpr Duration kSleepMax = Duration::seconds(1);
+/// A client that would not ask another member waits for so long at one that is not current, because the outage may be short.
+constexpr Duration kWaitWhileNotCurrent = Duration::seconds(5);
 
 }  // namespace
 
 void QueueHandler::enter(std::string name, int64_t lease, std::string value) {
   name_ = std::move(name);
   value_ = std::move(value);
+  sleep();
+  if (!rpc_.backend().service_state().sends_away) return choose_lease(lease);
+  read(in_queue(name_, pb::RangeRequest::ASCEND, 0), [this, lease](std::string_view) { choose_lease(lease); });
+}
+
+void QueueHandler::choose_lease(int64_t lease) {
   lease_ = lease;
   if (lease != 0) return join();
   lease_ = choose_lease_id();
@@ -105,11 +115,35 @@ void QueueHandler::on_kept_alive(int64_t ttl) {
     written_ = 0, lease_is_ours_ = false;  // both went with the lease
     return give_up(session_expired());
   }
-  rpc_.wake_after(std::max(Duration::micros(Duration::seconds(ttl).us / 3), kRenewAtLeast));
+  renew_in_ = std::max(Duration::micros(Duration::seconds(ttl).us / 3), kRenewAtLeast);
+  sleep();
 }
 
+void QueueHandler::sleep() {
+  sleep_ = std::min(renew_in_.value_or(kSleepMax), kSleepMax);
+  rpc_.wake_after(sleep_);
+}
+
+/// It looks at the member itself, because the JSON gateway does not call on_not_current().
 void QueueHandler::on_wake() {
-  if (waiting_) keep_alive(lease_);
+  const ServiceState state = rpc_.backend().service_state();
+  not_current_for_ = {state.sends_away && !key_.empty() ? not_current_for_.us + sleep_.us : 0};
+  if (not_current_for_ >= kWaitWhileNotCurrent && failover_of(rpc_) == Failover::kNone)
+    return give_up(not_current_error(state.freshness));
+  if (renew_in_ && *renew_in_ > sleep_) renew_in_ = Duration{renew_in_->us - sleep_.us};
+  else if (std::exchange(renew_in_, std::nullopt) && waiting_) keep_alive(lease_);
+  sleep();
+}
+
+/// A Go client that requires a leader hears that there is none if it comes back.
+void QueueHandler::on_not_current(ServiceState state) {
+  const Failover client = failover_of(rpc_);
+  if (client == Failover::kNone) return;
+  const Status error = unexecuted_error(client, state.freshness, /*is_repeated=*/false);
+  // The key keeps the client's place, but somebody must answer for it. Our client does, and so does the next try of the Go client
+  // if even this member can serve it. Otherwise that try still keeps the place if it is applied before the delete.
+  const bool keeps_key = !lease_is_ours_ && (client == Failover::kOwn || state.freshness == Freshness::kBehind);
+  keeps_key ? fail(error) : give_up(error);
 }
 
 void QueueHandler::leave() {

@@ -9,8 +9,13 @@
 //
 // Whoever gives up takes the key out of the queue again, unless another call of the same lease came for it since: a client that
 // lost its connection asks again through another member.
+//
+// A member that is not current would not see that its waiter's turn has come, and everybody behind it would wait too. So it ends
+// the calls of all clients, and lets none join before it has caught up. A call that is repeated elsewhere writes the key again, so
+// the late delete of the first member cannot take a lock from its holder.
 #pragma once
 
+#include <optional>
 #include <string>
 
 #include "server/clients/api/v3/steps.h"
@@ -22,6 +27,7 @@ class QueueHandler : public StepsHandler {
   using StepsHandler::StepsHandler;
   void on_wake() final;
   void on_cancel() final;
+  void on_not_current(ServiceState state) final;
 
  protected:
   /// `lease` 0: one of 60 seconds is granted.
@@ -42,20 +48,20 @@ class QueueHandler : public StepsHandler {
   int64_t written_ = 0;   ///< when this call wrote it last, and so answers for it; 0 = it does not
 
  private:
+  void choose_lease(int64_t lease);
   void join();
   void joined(const etcdserverpb::TxnResponse& response);
   void on_failure(Status status) final { give_up(std::move(status)); }
   [[nodiscard]] bool on_watch(const etcdserverpb::WatchResponse& response) final;
   void on_kept_alive(int64_t ttl) final;
-  /// The key stays, so the client keeps its place when it asks the next member. It cannot do so without knowing the lease.
-  void send_away(Failover client, Freshness freshness) final {
-    if (client == Failover::kOwn && lease_is_ours_) return give_up(not_current_error(freshness));
-    StepsHandler::send_away(client, freshness);
-  }
+  void sleep();
   void leave();
 
   bool lease_is_ours_ = false;  // granted by this call, and known to nobody
   bool waiting_ = false;
+  Duration sleep_;                    // until the next on_wake()
+  std::optional<Duration> renew_in_;  // as of the start of that sleep; empty until a renewal is answered
+  Duration not_current_for_;
 };
 
 }  // namespace rallypoint::server::v3

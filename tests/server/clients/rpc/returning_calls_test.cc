@@ -139,6 +139,23 @@ TEST(ReturningCalls, OnlyANewerRevisionLowersTheCount) {
   EXPECT_EQ(refusals_after(8), 2U);
 }
 
+TEST(ReturningCalls, AStreamIsDivertedIfItsClientWouldOnlyComeBackWithIt) {
+  const auto diversion = [](ReturningCalls calls, bool is_keep_alive, uint64_t token, int64_t gap_ms) {
+    EXPECT_FALSE(calls.on_ended_stream({is_keep_alive, 1, kFirstTry}, kFirstTry));
+    const Instant back = kFirstTry + Duration::millis(gap_ms);
+    return calls.on_ended_stream({is_keep_alive, token, back}, back).value_or(Duration());
+  };
+  EXPECT_GT(diversion({}, /*is_keep_alive=*/true, 1, 900), Duration::millis(900));
+  EXPECT_EQ(diversion({}, /*is_keep_alive=*/true, 2, 3000), Duration());
+  EXPECT_EQ(diversion({}, /*is_keep_alive=*/false, 1, 1), Duration());
+  ReturningCalls calls;
+  calls.on_returned_stream(kFirstTry);
+  EXPECT_EQ(diversion(calls, /*is_keep_alive=*/true, 1, 500), Duration()) << "it has no other member";
+  EXPECT_GT(diversion(calls, /*is_keep_alive=*/false, 2, 1), Duration()) << "another member gave the token";
+  calls.on_login(kFirstTry);
+  EXPECT_EQ(diversion(calls, /*is_keep_alive=*/false, 2, 1), Duration());
+}
+
 TEST(ReturningCalls, AStreamReturnsAtOnceButNotAfterALongTime) {
   const auto stream = [](Instant) { return Try{.hash = 1, .is_stream = true}; };
   EXPECT_EQ(last_of_refused_calls(Duration::millis(1), stream).returns, 19U);

@@ -272,8 +272,18 @@ TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeaderAndRefusalsWaitUntilTheyH
   const auto reopened_at = std::chrono::steady_clock::now();
   EXPECT_EQ(error_of(renew(headers)), "etcdserver: no leader");
   EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText);
-  // The stream and the write have each waited for the client's pause.
-  EXPECT_GE(std::chrono::steady_clock::now() - reopened_at, std::chrono::seconds(1));
+  // The write has waited for the client's pause.
+  EXPECT_GE(std::chrono::steady_clock::now() - reopened_at, std::chrono::milliseconds(500));
+}
+
+TEST_F(FailoverTest, AStreamThatComesBackWithTheTokenOfAnotherMemberIsDiverted) {
+  stall();
+  error_of(open_watch({go_.front(), {"token", "first"}}));
+  EXPECT_NE(client_->settings[NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS], 0U);
+  error_of(open_watch({go_.front(), {"token", "second"}}));
+  ASSERT_TRUE(client_->wait_closed());
+  EXPECT_EQ(client_->settings[NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS], 0U);
+  EXPECT_EQ(client_->goaway, uint32_t{NGHTTP2_NO_ERROR});
 }
 
 TEST_F(FailoverTest, AnUnansweredRenewalEndsItsStreamAfterItHasReachedTheNode) {

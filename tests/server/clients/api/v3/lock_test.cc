@@ -94,12 +94,49 @@ TEST_F(V3Lock, AKeyThatWasMadeAnewMeanwhileIsNotOurs) {
 TEST_F(V3Lock, TheLeaseIsRenewedInThirdsOfItsTimeWhileItWaits) {
   wait_behind_another();
   kept(renewal, 9);
-  EXPECT_EQ(rpc.wake, Duration::seconds(3));
-  wake();
+  for (int second = 0; second < 3; ++second) {
+    EXPECT_TRUE(idle());
+    EXPECT_EQ(rpc.wake, Duration::seconds(1));
+    wake();
+  }
   auto again = take<V3KeepAlive>();
   EXPECT_EQ(again.lease, 0x1f);
   kept(again, 1);
   EXPECT_EQ(rpc.wake, Duration::millis(500)) << "not more often";
+}
+
+TEST_F(V3Lock, TheGoClientRepeatsItsCallElsewhereAndItsKeyGoesUnlessItIsWrittenAgain) {
+  rpc.headers = {{"client-api-version", "3.7"}, {"hasleader", "true"}};
+  wait_behind_another();
+  handler->on_not_current({Freshness::kNoContact, /*sends_away=*/true, /*has_leader=*/false});
+  take<CancelCall>();
+  expect_left("l/1f", 10);
+  ASSERT_TRUE(rpc.finished);
+  EXPECT_EQ(rpc.finished->message(), "there is no connection available");
+}
+
+TEST_F(V3Lock, AnyOtherClientWaitsThroughAShortOutageButNotThroughALongOne) {
+  wait_behind_another();
+  const ServiceState stalled{Freshness::kStalled, /*sends_away=*/true};
+  for (const ServiceState state : {stalled, ServiceState(), stalled}) {
+    rpc.node.service = state;
+    for (int second = 0; second < 4; ++second) wake();
+  }
+  handler->on_not_current(stalled);
+  EXPECT_FALSE(rpc.finished);
+  wake();
+  take<CancelCall>();
+  expect_left("l/1f", 10);
+  expect_ended(not_current_error(Freshness::kStalled));
+}
+
+TEST_F(V3Lock, NobodyJoinsThroughAMemberBeforeItHasCaughtUp) {
+  rpc.node.service = ServiceState{Freshness::kStalled, /*sends_away=*/true};
+  lock();
+  const auto read = take<V3Read>();
+  EXPECT_TRUE(read.linearizable && idle());
+  reply(read, etcdserverpb::RangeResponse());
+  take_join("l/1f", "", 0x1f);
 }
 
 TEST_F(V3Lock, ALeaseThatIsLostEndsTheWaitAtOnce) {
