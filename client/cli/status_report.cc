@@ -104,19 +104,31 @@ class StatusJudge {
       for (const etcdserverpb::Member& member : reference_->list.members()) add_member(member);
     for (const Probe* server : report_.unlisted) add_unlisted(*server);
     note_silent_endpoints();
-    report_.summary =
-        reference_ == nullptr
-            ? "no member that answers belongs to a cluster yet"
-            : fmt::format("{} of {} voting members answer; {}", voting(), voters(),
-                          leaders_.empty()       ? "nobody leads"
-                          : leaders_.size() == 1 ? leaders_[0] + " leads"
-                                                 : fmt::format("{} lead", fmt::join(leaders_, " and ")));
+    report_.summary = summary();
     if (!find_split()) judge_quorum();
     heed_members();
     return std::move(report_);
   }
 
  private:
+  /// Operators stop the next member when this counts all, so a voter that gets no writes must not count.
+  [[nodiscard]] std::string summary() const {
+    if (reference_ == nullptr) return "no member that answers belongs to a cluster yet";
+    std::string text = fmt::format("{} of {} voting members answer; ", voting() - stale_voters_, voters());
+    text += leaders_.empty() ? "nobody leads"
+                             : list_in_words(leaders_) + (leaders_.size() == 1 ? " leads" : " lead");
+    if (!stale_.empty())
+      text += fmt::format("; {} {} not current", list_in_words(stale_), stale_.size() == 1 ? "is" : "are");
+    return text;
+  }
+
+  /// True if there is a leader, and the server does not follow it or does not apply its writes in time.
+  [[nodiscard]] bool is_stale(const Probe& server) const {
+    return leader_term_ != 0 && server.has_data() &&
+           (server.has_condition(Reason::kNotCurrent) || server.status.leader() == 0 ||
+            server.status.raftterm() < leader_term_);
+  }
+
   [[nodiscard]] bool is_of_cluster(const Probe& probe) const {
     return reference_ != nullptr && probe.cluster() == reference_->cluster();
   }
@@ -172,6 +184,10 @@ class StatusJudge {
     std::erase_if(report_.unlisted, [&](const Probe* other) { return is_same_server(*other, *server); });
     seen_.back().state = state_of(*server, member.islearner());
     seen_.back().has_leader = server->has_data() && server->status.leader() != 0;
+    if (is_stale(*server)) {
+      stale_.push_back(label);
+      stale_voters_ += seen_.back().state == SeenMember::State::kVotes;
+    }
     if (member.clienturls_size() > 0 && !lists_url(member, server->url) && server->cluster() != 0)
       report_.findings.push_back(
           fmt::format("{} answers at {}, but not at its client URL {}", label, place_of(*server), cells[2]));
@@ -410,6 +426,8 @@ class StatusJudge {
   uint64_t leader_term_ = 0;
   std::vector<SeenMember> seen_;  ///< what this client itself has seen of each member
   Words leaders_;
+  Words stale_;  ///< see is_stale()
+  size_t stale_voters_ = 0;
   StatusReport report_;
 };
 

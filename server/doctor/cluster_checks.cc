@@ -222,7 +222,7 @@ std::string check_quorum(Check& check) {
   for (const Examined& member : check.members()) {
     voters += member.is_voter();
     running += member.is_voter() && member.is_running();
-    catching_up += member.is_voter() && is_catching_up(member);
+    catching_up += member.is_voter() && !member.report().problem().empty();
   }
   const int spare = running - (voters / 2 + 1);
   const std::string counts = fmt::format("{} of {} voters answer", running, voters);
@@ -412,29 +412,37 @@ std::string check_users(Check& check) {
   return "";
 }
 
+/// Each member may have a directory of its own, so the backups of one say nothing about those of another.
 std::string check_backup(Check& check) {
-  int64_t interval = 0, uptime = 0, age = INT64_MAX;
+  const char* const remedy =
+      "Check that its backup directory is writable and has room. It logs each failure.";
+  int scheduled = 0;
+  int64_t oldest = 0;
   for (const Examined* member : check.reporters()) {
     const Report& report = member->report();
-    interval = std::max(interval, report.backup_interval_s());
-    if (report.backup_interval_s() > 0) uptime = std::max(uptime, report.uptime_s());
-    if (report.has_backup()) age = std::min(age, report.backup_age_s());
+    const int64_t interval = report.backup_interval_s();
+    if (interval == 0) continue;
+    ++scheduled;
+    const int64_t age = report.has_backup() ? report.backup_age_s() : report.uptime_s();
+    oldest = std::max(oldest, age);
+    std::string text = report.has_backup()
+                           ? "its newest backup is " + time_text(static_cast<double>(age)) + " old."
+                           : "it has no backup yet.";
+    const bool is_late =
+        (age - kBackupGraceSeconds) / 2 > interval || (!report.has_backup() && age > kFirstBackupSeconds);
+    if (is_late) text += " One is due every " + time_text(static_cast<double>(interval)) + ".";
+    if (!report.backup_error().empty())
+      text += " The last attempt has failed: " + report.backup_error() + ".";
+    if (is_late || !report.backup_error().empty())
+      check.add(v1::Finding::WARNING, *member, text, remedy);
+    else if (!report.has_backup())
+      check.add(v1::Finding::NOTE, *member, text, "If this lasts, look for the cause in its log.");
   }
-  const bool has_backup = age != INT64_MAX;
-  const std::string text = has_backup
-                               ? "The newest backup is " + time_text(static_cast<double>(age)) + " old."
-                               : "No backup has been saved yet.";
-  if (interval == 0)
+  if (scheduled == 0)
     check.add(v1::Finding::NOTE, "No backups are scheduled.",
               "Start the members with --backup-dir, or run `rallypoint snapshot save` regularly.");
-  else if (((has_backup ? age : uptime) - kBackupGraceSeconds) / 2 > interval ||
-           (!has_backup && uptime > kFirstBackupSeconds))
-    check.add(v1::Finding::WARNING,
-              text + " One is due every " + time_text(static_cast<double>(interval)) + ".",
-              "Check that the backup directory is writable and has room. The members log each failure.");
-  else if (!has_backup)
-    check.add(v1::Finding::NOTE, text, "If this lasts, look for the cause in the members' logs.");
-  return text;
+  return fmt::format("The newest backup is {}{} old.", scheduled > 1 ? "at most " : "",
+                     time_text(static_cast<double>(oldest)));
 }
 
 }  // namespace rallypoint::server::doctor

@@ -7,6 +7,7 @@
 #include <boost/locale/encoding_utf.hpp>
 #include <set>
 
+#include "raft/base/cluster_advice.h"
 #include "raft/base/cluster_version.h"
 #include "server/doctor/check.h"
 
@@ -106,7 +107,7 @@ constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     {"members", check_members},
     // Checks: A majority of the voters runs, and one more may fail.
     // Error: No majority of the voters answers.
-    // Warning: The next failure stops the cluster. A voter that is catching up does not count.
+    // Warning: The next failure stops the cluster. A voter that can't serve does not count.
     // Note: The cluster has one voter.
     {"quorum", check_quorum},
     // Checks: Each member applies the log in time.
@@ -173,10 +174,10 @@ constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     // Warning: It is off, and other machines can connect without a certificate.
     // Note: It is off.
     {"users", check_users},
-    // Checks: The scheduled backups are made.
-    // Warning: The newest backup is older than two intervals. Or there is none after two intervals or after
-    //   {kFirstBackupSeconds}.
-    // Note: No backups are scheduled, or the first one has not been saved yet.
+    // Checks: Each member with `--backup-dir` makes its backups.
+    // Warning: A member's last attempt has failed, or its newest backup is older than two intervals. Or it
+    //   has none after two intervals or after {kFirstBackupSeconds}.
+    // Note: No backups are scheduled, or a member has not saved its first one yet.
     {"backup", check_backup},
     // Checks: The cluster applies writes as fast as its clients send them.
     // Warning: A member refuses writes, or lets them wait for over a second. It names the busiest writer.
@@ -200,11 +201,16 @@ void add_findings(const v1::ExamineRequest& request, v1::ExamineResponse& respon
   const Check all("", request, response);
   for (Examined& member : *response.mutable_members())
     member.set_is_running(member.has_report() || all.is_older_release(member));
+  // A good result must not seem to hold for a member that was not examined.
+  std::vector<std::string> unexamined;
+  for (const Examined& member : response.members())
+    if (!member.has_report()) unexamined.push_back(all.name_of(member.id()));
+  const std::string scope = unexamined.empty() ? "" : " Not examined: " + list_in_words(unexamined) + ".";
   for (const auto& [name, run] : kDoctorChecks) {
     Check check(name, request, response, is_compacted_regularly);
     const int before = response.findings_size();
     const std::string summary = run(check);
-    if (response.findings_size() == before) check.add(v1::Finding::OK, summary, "");
+    if (response.findings_size() == before) check.add(v1::Finding::OK, summary + scope, "");
   }
 }
 

@@ -91,6 +91,7 @@ void report_alarms(const ClusterView& view, v1::MemberReport& report) {
 void report_backup(const ClusterView& view, int64_t now_unix_ns, v1::MemberReport& report) {
   report.set_uptime_s((now_unix_ns - view.start_unix_ns) / kNanosPerSecond);
   report.set_backup_interval_s((view.backup_interval.us + 999'999) / 1'000'000);
+  report.set_backup_error(printable_text(view.backup_error));
   report.set_has_backup(view.newest_backup_unix_ns != 0);
   if (report.has_backup())
     report.set_backup_age_s(std::max<int64_t>(now_unix_ns - view.newest_backup_unix_ns, 0) / kNanosPerSecond);

@@ -296,6 +296,7 @@ struct ClusterView {
   uint64_t state_checks = 0;         ///< of all stored data, that found it intact
   int64_t state_checked_unix_ns = 0; ///< wall time of the last one, or of the start, which reads all data too
   int64_t newest_backup_unix_ns = 0; ///< wall time of the newest good scheduled backup; 0 = none known
+  std::string backup_error;          ///< empty unless the last attempt has failed
   Duration backup_interval;          ///< 0 = backups are not scheduled
   uint64_t db_bytes = 0;
   uint64_t db_bytes_in_use = 0;      ///< live bytes of the v3 keyspace: what the quota counts

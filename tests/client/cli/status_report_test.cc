@@ -101,6 +101,17 @@ TEST(StatusReport, AMemberThatCatchesUpDoesNotVote) {
   }
 }
 
+TEST(StatusReport, AVoterThatGetsNoWritesDoesNotCount) {
+  std::vector<Probe> probes = {healthy_probe(1), healthy_probe(2), healthy_probe(3)};
+  probes[2].status.set_leader(0);
+  EXPECT_EQ(judge_status(probes).summary, "2 of 3 voting members answer; n1 leads; n3 is not current");
+  probes[1].status.add_errors("it applies the writes late");
+  probes[1].status.mutable_condition()->add_reasons("NOT_CURRENT");
+  EXPECT_EQ(judge_status(probes).summary,
+            "1 of 3 voting members answer; n1 leads; n2 and n3 are not current");
+  EXPECT_EQ(judge_status(probes).error, "") << "their votes may still count";
+}
+
 TEST(StatusReport, NobodyIsToldToRecoverAClusterThatHealsItself) {
   std::vector<Probe> probes = {healthy_probe(1), {"http://n2", {}}, healthy_probe(3)};
   probes[2].status.add_errors("catching up, and not registered with a leader yet");

@@ -52,6 +52,8 @@ def test_operators_see_the_state_and_its_cause(relayed: tuple[Cluster, PeerRelay
     assert (probe.status, probe.body.decode().count(text)) == (503, 1)
     assert sick.get("/livez").status == 200
     assert text in " ".join(Cli(cluster.binary, sick.client_url)("doctor")[1].split())
+    status = Cli(cluster.binary, sick.client_url).ok("status")
+    assert "2 of 3 voting members answer" in status and status.endswith(f"; {sick.name} is not current\n")
     relays.heal()
     await_cause(sick)
     sick.wait_logged("this member is current again")
@@ -97,6 +99,24 @@ def test_etcds_client_waits_at_the_last_member_of_its_three(relayed: tuple[Clust
         await_held_write(survivor)
         cluster.others(survivor)[0].start()
         assert put.result() == "OK\n"
+
+
+def test_a_stream_of_etcds_client_with_a_login_reaches_its_other_endpoint(relayed: tuple[Cluster, PeerRelays]) -> None:
+    real_etcd.require_server()
+    cluster, relays = relayed
+    leader, sick = cluster.leader(), cluster.followers()[0]
+    program = real_etcd.etcdctl(sick).program
+    relays.cut_off(sick)
+    await_cause(sick, "no_contact")
+    lease = V3(leader).grant(600)
+    for command in ("user add root:a-long-password", "auth enable"):
+        Cli(program, leader.client_url).ok(*command.split())
+    etcdctl = Cli(program, f"{sick.client_url},{leader.client_url}")
+    with etcdctl.start("--user=root:a-long-password", "lease", "keep-alive", f"{lease:x}") as keeper:
+        try:
+            assert "keepalived with TTL(600)" in keeper.stdout.readline()
+        finally:
+            keeper.kill()
 
 
 def test_our_waiter_keeps_its_place_in_the_queue(relayed: tuple[Cluster, PeerRelays]) -> None:

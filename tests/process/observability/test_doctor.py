@@ -133,7 +133,7 @@ def test_backups_that_stop(make_cluster: MakeCluster, tmp_path: pathlib.Path) ->
     (tmp_path / "file").write_text("")
     link.symlink_to(tmp_path / "file")
     link.replace(directory)
-    wait_for_line(cli, "^warning backup .* One is due every 1.0 s")
+    wait_for_line(cli, "^warning backup .* One is due every 1.0 s. The last attempt has failed")
 
 
 def test_few_descriptors_are_left(make_cluster: MakeCluster) -> None:

@@ -54,17 +54,20 @@ ShownMember shown_member(const v1::ExaminedMember& member, const v1::MemberRepor
 
 void add_members(const v1::ExamineResponse& examination, const v1::MemberReport& own, const ClusterView& view,
                  v1::InspectClusterResponse& response) {
-  int voters = 0, voters_up = 0;
+  int voters = 0, voters_up = 0, voters_not_ready = 0;
   for (const v1::ExaminedMember& member : examination.members()) {
     *response.add_members() = shown_member(member, own, view);
     voters += member.is_voter() ? 1 : 0;
     voters_up += member.is_voter() && member.is_running() ? 1 : 0;
+    voters_not_ready += member.is_voter() && !member.report().problem().empty() ? 1 : 0;
   }
   std::stable_sort(response.mutable_members()->begin(), response.mutable_members()->end(),
                    [](const ShownMember& a, const ShownMember& b) { return a.name() < b.name(); });
   response.set_voters(voters);
   response.set_voters_up(voters_up);
-  response.set_may_fail(voters_up - (voters / 2 + 1));
+  // A voter that can't serve is no spare, but it may still belong to the quorum.
+  const int spare = voters_up - (voters / 2 + 1);
+  response.set_may_fail(spare < 0 ? spare : std::max(0, spare - voters_not_ready));
 }
 
 void add_visible_findings(const v1::ExamineResponse& examination, v1::InspectClusterResponse& response) {

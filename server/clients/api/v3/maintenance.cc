@@ -89,6 +89,9 @@ class StatusHandler final : public UnaryHandler {
     };
     if (!view.has_leader()) add(Status::of(Reason::kNoLeader).message(), Reason::kNoLeader);
     add(view.unhealthy_reason, view.unhealthy_cause);
+    // The lines above explain a start, a full disk and a missing leader. etcd has no such error.
+    if (with_condition_ && response.errors().empty() && !view.service.is_starting())
+      add(describe(view.service.freshness), Reason::kNotCurrent);
     add(view.snapshot_progress);
     add(view.advice, view.advice_cause);
     add(view.difference);

@@ -86,7 +86,9 @@ function TorchRuns() {
 function clusterSentences(cluster: Cluster): string {
   const up = cluster.members.filter((member) => member.state === "UP").length;
   const share = quotaShare(cluster);
-  const members = `${count(up)} of ${plural(cluster.members.length, "member answers", "members answer")}.`;
+  const notReady = cluster.members.filter((member) => member.problem).length;
+  const caveat = notReady > 0 ? `, but ${plural(notReady, "is", "are")} not ready` : "";
+  const members = `${count(up)} of ${plural(cluster.members.length, "member answers", "members answer")}${caveat}.`;
   return share === undefined ? members : `${members} Quota ${percent(share)} used.`;
 }
 

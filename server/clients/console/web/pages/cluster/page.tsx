@@ -27,7 +27,7 @@ const kTones: Record<Severity, Tone> = { OK: "good", NOTE: "note", WARNING: "war
 
 function ClusterFigures({ cluster }: { cluster: Cluster }) {
   const { members, storage, leader_id, may_fail } = cluster;
-  const up = members.filter((member) => member.state === "UP").length;
+  const up = members.filter((member) => member.state === "UP" && !member.problem).length;
   const share = quotaShare(cluster);
   return (
     <Figures>
