@@ -116,12 +116,12 @@ std::optional<Duration> ReturningCalls::on_ended_stream(const Stream& stream, In
   const bool logs_in_elsewhere =
       stream.token_hash != last->token_hash && stream.arrived >= logs_in_here_until_;
   // Without that proof, only a lease is worth the diversion. Calls that find no other member would lose their
-  // counts with the connection.
+  // counts with the connection. A watch shows nothing, because its login may be what brings it back.
   const auto finds_no_member = [&](const Refused& entry) {
-    return now <= entry.forgotten_at && (entry.call.has_no_other_member() || entry.call.keeps_returning());
+    return now <= entry.forgotten_at && !entry.call.is_stream &&
+           (entry.call.has_no_other_member() || entry.call.keeps_returning());
   };
-  const bool may_save_lease =
-      stream.is_keep_alive && !depends_on_member(now) && std::ranges::none_of(refused_, finds_no_member);
+  const bool may_save_lease = stream.is_keep_alive && std::ranges::none_of(refused_, finds_no_member);
   if (!logs_in_elsewhere && !may_save_lease) return std::nullopt;
   return Duration{std::max(stream.arrived - last->at, kReopenTime).us + kStreamGapMargin.us};
 }

@@ -37,6 +37,7 @@ BackupSchedule::BackupSchedule(const Settings& settings, BackupDirectory& direct
 Instant BackupSchedule::run(std::optional<Turn> turn) {
   const Result<Instant> due = save_if_due(turn);
   const Instant now = clock_.monotonic();
+  last_result_ = due.status();
   if (due.is_ok()) {
     retry_pause_ = {};
     return std::min(*due, now + std::min(Duration{settings_.interval.us / 10}, kListingPauseMax));

@@ -46,6 +46,8 @@ class BackupSchedule {
 
   /// Does what is due, logs errors, and returns when to call it again. Without a turn, it saves nothing.
   Instant run(std::optional<Turn> turn);
+  /// The error of the last run(), or OK.
+  [[nodiscard]] const Status& last_result() const { return last_result_; }
 
  private:
   struct Newest {
@@ -75,7 +77,8 @@ class BackupSchedule {
   std::optional<uint64_t>
       highest_complete_;                ///< the highest number that was seen; empty before the first look
   std::optional<Instant> ready_since_;  ///< when this member first had a turn
-  Duration retry_pause_;                ///< 0 unless the last attempt has failed
+  Status last_result_;
+  Duration retry_pause_;  ///< 0 unless the last attempt has failed
 };
 
 }  // namespace rallypoint::server

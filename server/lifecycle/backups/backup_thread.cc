@@ -47,6 +47,7 @@ void BackupThread::describe(ClusterView& view) const {
   if (options_.backup_dir.empty()) return;
   view.backup_interval = options_.backup_interval;
   const std::lock_guard lock(mutex_);
+  view.backup_error = error_;
   if (newest_saved_at_)
     view.newest_backup_unix_ns = clock_.wall_unix_ns() - (clock_.monotonic() - *newest_saved_at_).us * 1000;
 }
@@ -89,7 +90,10 @@ void BackupThread::run() {
         const std::lock_guard lock(mutex_);
         newest_saved_at_ = saved_at;
       });
-  while (sleep_until(schedule.run(backup_turn_in(backend_.cluster_view())))) {
+  for (Instant due = clock_.monotonic(); sleep_until(due);) {
+    due = schedule.run(backup_turn_in(backend_.cluster_view()));
+    const std::lock_guard lock(mutex_);
+    error_ = schedule.last_result().message();
   }
 }
 

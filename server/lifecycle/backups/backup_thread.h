@@ -58,6 +58,7 @@ class BackupThread final : public ReplySink {
   std::condition_variable changed_;
   std::deque<Reply> replies_;               ///< guarded by mutex_; each request gets at most one
   std::optional<Instant> newest_saved_at_;  ///< guarded by mutex_
+  std::string error_;                       ///< guarded by mutex_; of the last attempt
   std::thread thread_;
 };
 

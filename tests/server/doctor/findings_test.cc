@@ -133,7 +133,6 @@ TEST(Findings, OneMemberCausesEach) {
       {"ERROR cluster: b: the data differs", [](Report& r) { r.set_difference("the data differs"); }},
       {"ERROR leader: The members disagree: a leads (a, c); b leads (b)",
        [](Report& r) { r.set_leader_id(2); }},
-      {"ERROR members: b: blocked", [](Report& r) { r.set_problem("blocked"); }},
       {"WARNING lag: b: it is more than 1 s behind, and has yet to apply 7",
        [](Report& r) { r.set_entries_behind(7); }},
       {"WARNING versions: The values of --compat differ: 0.2 (b); none (a, c)",
@@ -199,7 +198,11 @@ TEST(Findings, OneMemberCausesEach) {
          r.mutable_overload()->set_address("::1");
        }},
       {"NOTE load: b: it was overloaded", [](Report& r) { r.mutable_overload()->set_is_over(true); }},
-      {"", [](Report& r) { r.set_backup_age_s(1'000'000); }},  // Another member has a newer one.
+      {"WARNING backup: b: its newest backup is 3 h old", [](Report& r) { r.set_backup_age_s(10'800); }},
+      {"old. The last attempt has failed: no room.", [](Report& r) { r.set_backup_error("no room"); }},
+      {"NOTE backup: b: it has no backup", [](Report& r) { r.set_has_backup(false), r.set_uptime_s(600); }},
+      {"WARNING backup: b: it has no", [](Report& r) { r.set_has_backup(false), r.set_uptime_s(601); }},
+      {"", [](Report& r) { r.set_has_backup(false), r.set_backup_interval_s(0); }},
   };
   for (const Cause& cause : causes) {
     Patient patient;
@@ -231,9 +234,6 @@ TEST(Findings, AllMembersCauseEach) {
       {"WARNING users: Authentication is off, so anybody who reaches a or b or c",
        [](Report& r) { r.set_has_authentication(false), r.mutable_ports(0)->set_verifies_callers(false); }},
       {"NOTE backup", [](Report& r) { r.set_backup_interval_s(0); }},
-      {"WARNING backup: The newest backup is 3 h old", [](Report& r) { r.set_backup_age_s(10'800); }},
-      {"NOTE backup: No backup", [](Report& r) { r.set_has_backup(false), r.set_uptime_s(600); }},
-      {"WARNING backup: No backup", [](Report& r) { r.set_has_backup(false), r.set_uptime_s(601); }},
   };
   for (const Cause& cause : causes) {
     Patient patient;
@@ -329,6 +329,21 @@ TEST(Findings, AVoterThatCatchesUpIsNoSpare) {
   EXPECT_THAT(patient.faults(),
               ElementsAre(HasSubstr("ERROR members: c: catching up"),
                           HasSubstr("WARNING quorum: 3 of 3 voters answer, but 1 of them must catch up")));
+}
+
+TEST(Findings, AVoterThatCannotServeIsNoSpare) {
+  Patient patient;
+  patient.b().set_problem("blocked");
+  EXPECT_THAT(patient.faults(),
+              ElementsAre(HasSubstr("ERROR members: b: blocked"), HasSubstr("WARNING quorum: 3 of 3")));
+}
+
+TEST(Findings, AGoodResultNamesTheMembersThatItDoesNotCover) {
+  Patient patient;
+  patient.silence(2, false);
+  add_findings(patient.request, patient.reports, false);
+  for (const v1::Finding& finding : patient.reports.findings())
+    EXPECT_EQ(finding.text().ends_with(" Not examined: c."), finding.severity() == v1::Finding::OK);
 }
 
 TEST(Findings, ASilentMemberIsOldOnlyBelowClusterVersion5) {

@@ -149,7 +149,7 @@ TEST(ReturningCalls, AStreamIsDivertedIfItsClientWouldOnlyComeBackWithIt) {
   EXPECT_EQ(diversion({}, /*is_keep_alive=*/true, 2, 3000), Duration());
   EXPECT_EQ(diversion({}, /*is_keep_alive=*/false, 1, 1), Duration());
   ReturningCalls calls;
-  calls.on_returned_stream(kFirstTry);
+  calls.on_refusal({.hash = 1, .refusals = 9, .returns = 9}, kFirstTry);
   EXPECT_EQ(diversion(calls, /*is_keep_alive=*/true, 1, 500), Duration()) << "it has no other member";
   EXPECT_GT(diversion(calls, /*is_keep_alive=*/false, 2, 1), Duration()) << "another member gave the token";
   calls.on_login(kFirstTry);
