@@ -80,13 +80,15 @@ class HistoryWindow {
 
   std::deque<RevisionSummary> revisions;  ///< The newest `wanted` ones, with the newest first.
   bool has_dropped = false;
-  int64_t compacted = 0;  ///< If it is set, `after` is older and the result is incomplete.
+  int64_t compacted = 0;   ///< If it is set, `after` is older and the result is incomplete.
+  int64_t before_gap = 0;  ///< If it is set too, a restore has jumped from this revision to `compacted`.
 
  private:
   void on_response(const pb::WatchResponse& response) {
     outage_.reset();
     if (response.canceled()) {
       compacted = response.compact_revision();
+      if (response.header().revision() < after_) before_gap = response.header().revision();
       if (compacted == 0)
         refusal_ = Status::failed_precondition(response.cancel_reason())
                        .with_reason(known_texts::watch_refusal(response.cancel_reason()).reason());
@@ -163,20 +165,31 @@ Result<KeyHistory> read_key_history(Session& session, const HistoryQuery& query,
   const auto limit = static_cast<size_t>(query.limit);
   int64_t last = query.newest_revision > 0 ? query.newest_revision : history.current_revision;
   int64_t oldest = std::max<int64_t>(1, last - kHistoryRevisionsMax);  // Revision 1 has no change.
+  int64_t before_gap = 0, after_gap = 0;  // They describe the next jump on the way back, once it is known.
   for (int64_t size = kHistoryWindowFirst; last > oldest && history.revisions.size() < limit;) {
-    const int64_t after = std::max(oldest, last - size);
+    if (last == after_gap) {
+      oldest = std::max({int64_t{1}, history.compacted, oldest - (after_gap - before_gap)});
+      last = before_gap;
+      after_gap = 0;
+      continue;
+    }
+    const int64_t after = std::max({oldest, last - size, after_gap});
     HistoryWindow window(session, query, after, last, limit - history.revisions.size());
     RALLY_RETURN_IF_ERROR(window.read(trusts_progress, outage_max, [&] {
       progress.show(fmt::format("Searching revisions {} to {}", after + 1, last));
     }));
     if (window.compacted > 0) {
       if (window.compacted <= after) return Status::internal("the member reports a wrong compacted revision");
-      oldest = history.compacted = window.compacted;
+      before_gap = window.before_gap;
+      if (before_gap > 0)
+        after_gap = std::min(window.compacted, last);
+      else
+        oldest = history.compacted = window.compacted;
       continue;
     }
     history.revisions.insert(history.revisions.end(), window.revisions.begin(), window.revisions.end());
     last = window.has_dropped ? history.revisions.back().revision - 1 : after;
-    size *= kHistoryWindowGrowth;
+    size = std::min(size * kHistoryWindowGrowth, kHistoryRevisionsMax);
   }
   if (last > std::max<int64_t>(1, history.compacted)) {
     history.continue_at = last;

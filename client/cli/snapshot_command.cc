@@ -389,7 +389,7 @@ std::vector<Command> snapshot_commands() {
            declare_status, "Cluster", Reach::kLocal},
           {"snapshot restore", "<file>", "Creates a data directory from a backup.",
            "It takes the server's options for the name, data directory and peers of the new member. It reads "
-           "the same files as snapshot status. With --bump-revision N --mark-compacted, no revision is used twice.",
+           "the same files as snapshot status. The revision then jumps, so none is used twice.",
            "rallypoint snapshot restore backup.db --data-dir restored", nullptr, "Cluster", Reach::kLocal},
           {"leave-out", "<entry.step>", "Leaves out a step of the log that crashes all members.",
            "It takes the options of the stopped member.", "rallypoint leave-out 1234.1 --data-dir data", nullptr,

@@ -11,17 +11,17 @@ constexpr Duration kBetweenCompactionsMax = Duration::seconds(3600);
 constexpr int64_t kSamples = 10;
 }  // namespace
 
-std::optional<int64_t> AutoCompactor::tick(Instant now, int64_t revision, int64_t compacted, bool leads) {
+std::optional<int64_t> AutoCompactor::tick(Instant now, int64_t revision, int64_t compacted, bool leads, const mvcc::RevisionGaps& gaps) {
   if (settings_.mode == AutoCompaction::Mode::kOff || now < next_) return std::nullopt;
   next_ = now + (settings_.mode == AutoCompaction::Mode::kRevisions ? kLookAtRevisions : Duration::micros(settings_.time.us / kSamples));
-  const std::optional<int64_t> to = wanted(now, revision);
+  const std::optional<int64_t> to = wanted(now, revision, gaps);
   if (!to || *to <= compacted || !leads) return std::nullopt;
   compacted_at_ = now;
   return to;
 }
 
-std::optional<int64_t> AutoCompactor::wanted(Instant now, int64_t revision) {
-  if (settings_.mode == AutoCompaction::Mode::kRevisions) return revision - settings_.revisions;
+std::optional<int64_t> AutoCompactor::wanted(Instant now, int64_t revision, const mvcc::RevisionGaps& gaps) {
+  if (settings_.mode == AutoCompaction::Mode::kRevisions) return gaps.go_back(revision, settings_.revisions);
   samples_.push_back({now, revision});
   // Of the samples that are old enough only the newest is of use.
   while (samples_.size() > 1 && samples_[1].at + settings_.time <= now) samples_.pop_front();

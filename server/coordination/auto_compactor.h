@@ -11,6 +11,7 @@
 
 #include "raft/base/units.h"
 #include "server/common/config/auto_compaction.h"
+#include "storage/mvcc/revision_gaps.h"
 
 namespace rallypoint::server {
 
@@ -18,16 +19,16 @@ class AutoCompactor {
  public:
   explicit AutoCompactor(const AutoCompaction& settings) : settings_(settings) {}
 
-  /// The revision to compact at now, if it is time for that; asks for each one once. `revision` and `compacted` are the
-  /// keyspace's; `leads` = this member may propose.
-  std::optional<int64_t> tick(Instant now, int64_t revision, int64_t compacted, bool leads);
+  /// The revision to compact at now, if it is time for that; asks for each one once. `revision`, `compacted` and
+  /// `gaps` are the keyspace's; `leads` = this member may propose.
+  std::optional<int64_t> tick(Instant now, int64_t revision, int64_t compacted, bool leads, const mvcc::RevisionGaps& gaps = {});
 
  private:
   struct Sample {
     Instant at;
     int64_t revision;
   };
-  [[nodiscard]] std::optional<int64_t> wanted(Instant now, int64_t revision);
+  [[nodiscard]] std::optional<int64_t> wanted(Instant now, int64_t revision, const mvcc::RevisionGaps& gaps);
 
   AutoCompaction settings_;
   std::deque<Sample> samples_;  ///< of the time that is kept and a little more, ascending

@@ -23,8 +23,8 @@ namespace {
 constexpr double kClockDifferenceMaxSeconds = 1;
 /// etcd's tuning guide asks for an election timeout of at least this many round trips.
 constexpr int64_t kRoundTripsPerElection = 10;
-/// With more old revisions than this, missing compaction is a warning even if the quota is far away.
-constexpr int64_t kUncompactedRevisionsMax = 1'000'000;
+/// With more bytes of old revisions, missing compaction is a warning even if the quota is far away.
+constexpr uint64_t kUncompactedMegabytesMax = 100;
 /// Below this share of the quota, the alarm for a full quota clears itself.
 constexpr double kQuotaAlarmShare = 0.95;
 /// A backup is overdue after two intervals and this time, which matters only with very short intervals.
@@ -370,12 +370,10 @@ std::string check_compaction(Check& check) {
   if (without.empty()) return "Old revisions are compacted automatically.";
 
   const Report& report = check.newest();
-  const int64_t revisions = report.revision() - report.compacted_revision();
-  // Older releases do not report old_bytes.
-  const bool is_mostly_history = report.old_bytes() > report.quota_used_bytes() / 2 ||
-                                 (revisions > 0 && static_cast<uint64_t>(revisions) / 2 > report.keys());
-  const bool is_large =
-      revisions > kUncompactedRevisionsMax || report.quota_used_bytes() > report.quota_bytes() / 2;
+  // Only bytes measure the history, because the revision jumps at a restore.
+  const bool is_mostly_history = report.old_bytes() > report.quota_used_bytes() / 2;
+  const bool is_large = report.old_bytes() > kUncompactedMegabytesMax * 1'000'000 ||
+                        report.quota_used_bytes() > report.quota_bytes() / 2;
   if (without.size() < check.reporters().size())
     check.add(v1::Finding::WARNING,
               fmt::format("Automatic compaction is off on {}, so it stops while such a member leads.",
@@ -386,8 +384,8 @@ std::string check_compaction(Check& check) {
                        report.compacted_revision(), report.revision());
   else if (is_mostly_history && is_large)
     check.add(v1::Finding::WARNING,
-              fmt::format("Automatic compaction is off, and {} revisions of {} take {}.", revisions,
-                          count_text(report.keys(), "key"), bytes_text(report.quota_used_bytes())),
+              fmt::format("Automatic compaction is off, and the old revisions of {} take {}.",
+                          count_text(report.keys(), "key"), bytes_text(report.old_bytes())),
               remedy);
   else
     check.add(v1::Finding::NOTE, "Automatic compaction is off, so old revisions will fill the quota.",

@@ -158,7 +158,7 @@ constexpr std::pair<const char*, std::string (*)(Check&)> kDoctorChecks[] = {
     {"alarms", check_alarms},
     // Checks: Old revisions are compacted, by the members or regularly by a client.
     // Warning: Only some members compact automatically. Or nothing compacts, most data is old revisions, and
-    //   there are more than {kUncompactedRevisionsMax} revisions or half of the quota is used.
+    //   they take more than {kUncompactedMegabytesMax} MB or half of the quota is used.
     // Note: Automatic compaction is off, and the called member has seen fewer than {kRegularCompactions}
     //   compactions by clients, or two are overdue.
     {"compaction", check_compaction},

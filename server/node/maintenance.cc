@@ -165,7 +165,7 @@ void Maintenance::stop_for_damage(const Status& status) {
 void Maintenance::propose_auto_compaction() {
   const mvcc::Keyspace& keyspace = replica_.machine->v3().keyspace();
   const auto revision = auto_compactor_.tick(replica_.now, keyspace.revision(), keyspace.compacted(),
-                                             replica_.is_established_leader());
+                                             replica_.is_established_leader(), keyspace.gaps());
   if (!revision) return;
   etcdserverpb::CompactionRequest compaction;
   compaction.set_revision(*revision);

@@ -85,6 +85,7 @@ Result<Outcome> V3State::execute(const pb::V3Write& write, const HeaderInfo* hea
   // A kept answer is replicated state, and older members keep all of it.
   const mvcc::WriteRules rules{.defers_large_answer = version_ >= since::kBoundedTransactions || write.idempotency_key().empty(),
                                .limits_visits = version_ >= since::kBoundedTransactions,
+                               .reads_in_gaps = version_ < since::kRevisionJumps,
                                .check_puts = [space](auto puts) { return space != nullptr ? space->check_puts(puts) : Status::ok(); }};
   switch (kind) {
     case V3WriteKind::kPut: {

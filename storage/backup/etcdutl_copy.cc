@@ -39,4 +39,22 @@ Result<std::optional<EtcdutlCopy>> recognize_etcdutl_copy(const EtcdDatabase& da
   return checksum == saved.checksum() ? std::optional(copy) : std::nullopt;
 }
 
+Result<bool> was_bumped_by_etcdutl(FileSystem& file_system, const std::string& path) {
+  const auto database = EtcdDatabase::open(file_system, path);
+  if (!database.is_ok()) return database.status();
+  std::string scheduled, finished;
+  RALLY_RETURN_IF_ERROR(database->scan(etcd_schema::kMeta, [&](std::string_view key, std::string_view value) {
+    if (key == etcd_schema::kScheduledCompaction) scheduled = value;
+    if (key == etcd_schema::kFinishedCompaction) finished = value;
+    return Status::ok();
+  }));
+  bool ends_with_bump = false;
+  if (scheduled == finished) return ends_with_bump;
+  RALLY_RETURN_IF_ERROR(database->scan(etcd_schema::kKeys, [&](std::string_view key, std::string_view value) {
+    ends_with_bump = key == scheduled && value.empty();
+    return Status::ok();
+  }));
+  return ends_with_bump;
+}
+
 }  // namespace rallypoint::storage

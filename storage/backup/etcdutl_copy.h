@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 
 #include "raft/base/status.h"
@@ -23,5 +24,9 @@ struct EtcdutlCopy {
 /// differs from the backup's for another reason.
 Result<std::optional<EtcdutlCopy>> recognize_etcdutl_copy(const EtcdDatabase& database,
                                                           std::string_view record);
+
+/// True if `etcdutl snapshot restore --bump-revision` has made this database, from a backup of either store,
+/// and etcd has not compacted it since.
+Result<bool> was_bumped_by_etcdutl(FileSystem& file_system, const std::string& path);
 
 }  // namespace rallypoint::storage

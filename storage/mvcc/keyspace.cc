@@ -26,9 +26,10 @@ void append_header(std::string& out, const HeaderInfo& header, int64_t revision)
   out[start - 1] = static_cast<char>(out.size() - start);  // four numbers of at most eleven bytes: the length is one byte
 }
 
-Status Keyspace::State::check_revision(int64_t wanted) const {
+Status Keyspace::State::check_revision(int64_t wanted, bool reads_in_gaps) const {
   if (wanted > revision) return future_error();
   if (wanted > 0 && wanted < compacted) return compacted_error();
+  if (!reads_in_gaps && gaps.find(wanted) != nullptr) return compacted_error();
   return Status::ok();
 }
 
@@ -73,7 +74,9 @@ class HistoryCheck {
   }
   /// Fails if a row before this one was left out. A restore or a compaction can leave a true gap, so the index decides.
   Status reach(const Revision& at) const {
-    if (at <= expected_ || (at == Revision{expected_.main + 1, 0} && expected_.sub >= state_.sizes.rows_of(expected_.main))) return Status::ok();
+    if (at <= expected_) return Status::ok();
+    const bool is_inside = expected_.sub != 0 && expected_.sub < state_.sizes.rows_of(expected_.main);
+    if (!is_inside && at <= Revision{state_.gaps.next_written(expected_.main + (expected_.sub != 0 ? 1 : 0)), 0}) return Status::ok();
     for (const auto& item : state_.index.map()) {
       yield_point();
       const Version* version = item.second.before(at);
@@ -189,14 +192,7 @@ std::vector<Event> Keyspace::take_events() { return std::exchange(state_->events
 
 void Keyspace::collect_changes(storage::WriteBatch& batch) {
   State& state = *state_;
-  if (state.meta_changed) {
-    std::string meta;
-    append_big_endian(meta, static_cast<uint64_t>(state.revision));
-    append_big_endian(meta, static_cast<uint64_t>(state.compacted));
-    append_big_endian(meta, state.digest);
-    batch.put(std::string(kMetaRow), std::move(meta));
-    state.meta_changed = false;
-  }
+  if (std::exchange(state.meta_changed, false)) put_keyspace_meta({state.revision, state.compacted, state.digest}, batch);
   state.summaries.collect_changes(batch);
   batch.append(std::move(state.rows));
   state.rows.clear();
@@ -208,6 +204,7 @@ void Keyspace::changes_written() { state_->cache.written(state_->collected); }
 int64_t Keyspace::revision() const { return state_->revision; }
 const Keyspace::Counts& Keyspace::counts() const { return state_->counts; }
 int64_t Keyspace::compacted() const { return state_->compacted; }
+const RevisionGaps& Keyspace::gaps() const { return state_->gaps; }
 const KeyIndex& Keyspace::index() const { return state_->index; }
 uint64_t Keyspace::newest_bytes() const { return state_->index.newest_bytes(); }
 int64_t Keyspace::live_bytes() const { return state_->live_bytes; }

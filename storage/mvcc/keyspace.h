@@ -28,6 +28,7 @@
 #include "storage/mvcc/event.h"
 #include "storage/mvcc/lease_book.h"
 #include "storage/mvcc/reader.h"
+#include "storage/mvcc/revision_gaps.h"
 #include "storage/mvcc/row_tally.h"
 
 namespace rallypoint::mvcc {
@@ -59,6 +60,7 @@ Status answer_lost(const std::string& reason);
 struct WriteRules {
   bool defers_large_answer = false;  ///< see Outcome::is_deferred()
   bool limits_visits = false;        ///< see Keyspace::Settings::txn_visits_base
+  bool reads_in_gaps = false;        ///< A range may name a revision that a jump has skipped.
   /// Gets the puts of the branches that a transaction takes, and may refuse it. Empty = no check.
   std::function<Status(std::span<const etcdserverpb::PutRequest* const>)> check_puts = nullptr;
 };
@@ -165,8 +167,9 @@ class Keyspace {
   /// The encoded pair written to `key` at `revision`; nullopt if it is compacted away.
   Result<std::optional<Bytes>> pair_at(std::string_view key, const Revision& revision) const;
 
-  [[nodiscard]] int64_t revision() const;   ///< of the newest write; 1 in a new store
+  [[nodiscard]] int64_t revision() const;   ///< of the newest write or jump; 1 in a new store
   [[nodiscard]] int64_t compacted() const;  ///< 0 or -1 = never; reads below fail
+  [[nodiscard]] const RevisionGaps& gaps() const;
   /// Bytes of keys and values of all versions that are not compacted; what the quota counts.
   [[nodiscard]] int64_t live_bytes() const;
   /// Whether so many more bytes stay within the limit. Compacted rows do not count, so all members agree.

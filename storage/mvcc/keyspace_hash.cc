@@ -190,9 +190,7 @@ class EtcdHasher final : public Keyspace::Hasher {
 }  // namespace
 
 Status Keyspace::check_hash_revision(int64_t revision) const {
-  if (revision > state_->revision) return future_error();
-  if (revision > 0 && revision < state_->compacted) return compacted_error();
-  return Status::ok();
+  return state_->check_revision(revision);
 }
 
 std::unique_ptr<Keyspace::Hasher> Keyspace::open_hash(int64_t revision, HashKind kind) const {

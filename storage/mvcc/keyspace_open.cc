@@ -7,15 +7,15 @@
 namespace rallypoint::mvcc {
 namespace {
 
-Status load_meta_row(Keyspace::State& state) {
-  const auto row = state.engine->get(kMetaRow);
-  if (!row.is_ok()) return row.status();
-  const std::optional<std::string>& meta = *row;
-  if (!meta) return Status::ok();
-  if (meta->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
-  state.revision = big_endian_at<int64_t>(*meta);
-  state.compacted = big_endian_at<int64_t>(*meta, 8);
-  state.digest = big_endian_at<uint64_t>(*meta, 16);
+Status load_meta_rows(Keyspace::State& state) {
+  const Result<KeyspaceMeta> meta = read_keyspace_meta(*state.engine);
+  if (!meta.is_ok()) return meta.status();
+  state.revision = meta->revision;
+  state.compacted = meta->compacted;
+  state.digest = meta->digest;
+  Result<RevisionGaps> gaps = RevisionGaps::load(*state.engine);
+  if (!gaps.is_ok()) return gaps.status();
+  state.gaps = std::move(*gaps);
   return Status::ok();
 }
 
@@ -61,7 +61,7 @@ Result<std::unique_ptr<Keyspace>> Keyspace::open(const std::shared_ptr<storage::
   const auto begin = [&] {
     state = std::make_unique<State>(engine, settings, leases);
     state->index.begin_loading();
-    return load_meta_row(*state);
+    return load_meta_rows(*state);
   };
   RALLY_RETURN_IF_ERROR(begin());
   if (!stored || !load_from_summaries(*state, *stored)) {

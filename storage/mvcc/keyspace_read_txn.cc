@@ -171,6 +171,7 @@ class TxnReader final : public Reader {
     if (range.key().empty()) return key_missing();
     if (range.revision() > revision_) return future_error();
     if (range.revision() > 0 && range.revision() < compacted_) return compacted_error();
+    if (state_.gaps.find(range.revision()) != nullptr) return compacted_error();
     append_header(header_, {}, revision_);
     range_ = make_cursor(state_, range, end_of_revision(revision_));
     return Status::ok();

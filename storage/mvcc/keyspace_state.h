@@ -31,6 +31,7 @@ struct Keyspace::State {
 
   int64_t revision = 1;
   int64_t compacted = 0;
+  RevisionGaps gaps;
   int64_t live_bytes = 0;
   RowTally tally;
   uint64_t digest = 0;
@@ -57,7 +58,7 @@ struct Keyspace::State {
   bool remove_dead(int64_t limit, bool is_in_engine);  ///< false = there is none; a row in the engine stays in the tally
 
   /// InvalidArgument and OutOfRange as etcd has them.
-  [[nodiscard]] Status check_revision(int64_t wanted) const;
+  [[nodiscard]] Status check_revision(int64_t wanted, bool reads_in_gaps = false) const;
   [[nodiscard]] int64_t read_revision(int64_t wanted) const { return wanted <= 0 ? revision : wanted; }
 };
 

@@ -142,20 +142,20 @@ Status check(const Keyspace::State& state, const PutRequest& put) {
   return Status::ok();
 }
 
-Status check(const Keyspace::State& state, const TxnRequest& request, const Decision& decision) {
+Status check(const Keyspace::State& state, const TxnRequest& request, const Decision& decision, const WriteRules& rules) {
   RALLY_RETURN_IF_ERROR(check_txn_size(state, request));
   size_t nested = 0;
   for (const RequestOp& operation : decision.succeeded ? request.success() : request.failure()) {
     switch (operation.request_case()) {
       case RequestOp::kRequestRange:
         if (operation.request_range().key().empty()) return key_missing();
-        RALLY_RETURN_IF_ERROR(state.check_revision(operation.request_range().revision()));
+        RALLY_RETURN_IF_ERROR(state.check_revision(operation.request_range().revision(), rules.reads_in_gaps));
         break;
       case RequestOp::kRequestPut: RALLY_RETURN_IF_ERROR(check(state, operation.request_put())); break;
       case RequestOp::kRequestDeleteRange:
         if (operation.request_delete_range().key().empty()) return key_missing();
         break;
-      case RequestOp::kRequestTxn: RALLY_RETURN_IF_ERROR(check(state, operation.request_txn(), decision.nested[nested++])); break;
+      case RequestOp::kRequestTxn: RALLY_RETURN_IF_ERROR(check(state, operation.request_txn(), decision.nested[nested++], rules)); break;
       default: return Status::invalid_argument("etcdserver: key not found");
     }
   }
@@ -329,7 +329,7 @@ Result<Outcome> Keyspace::txn(const TxnRequest& request, const HeaderInfo* heade
   const Decision decision = decide(*state_, request, budget, engine);
   RALLY_RETURN_IF_ERROR(engine);
   if (Status status = budget.status(); !status.is_ok()) return Outcome{status, {}};
-  if (Status status = check(*state_, request, decision); !status.is_ok()) return Outcome{status, {}};
+  if (Status status = check(*state_, request, decision, rules); !status.is_ok()) return Outcome{status, {}};
   if (rules.check_puts) {
     std::vector<const PutRequest*> puts;
     collect_puts(request, decision, puts);

@@ -21,6 +21,23 @@ Bytes joined_row(std::initializer_list<std::string_view> parts) {
 
 }  // namespace
 
+Result<KeyspaceMeta> read_keyspace_meta(const storage::EngineView& view) {
+  const auto row = view.get(kMetaRow);
+  if (!row.is_ok()) return row.status();
+  const std::optional<std::string>& meta = *row;
+  if (!meta) return KeyspaceMeta{};
+  if (meta->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
+  return KeyspaceMeta{big_endian_at<int64_t>(*meta), big_endian_at<int64_t>(*meta, 8), big_endian_at<uint64_t>(*meta, 16)};
+}
+
+void put_keyspace_meta(const KeyspaceMeta& meta, storage::WriteBatch& batch) {
+  std::string row;
+  append_big_endian(row, static_cast<uint64_t>(meta.revision));
+  append_big_endian(row, static_cast<uint64_t>(meta.compacted));
+  append_big_endian(row, meta.digest);
+  batch.put(std::string(kMetaRow), std::move(row));
+}
+
 Bytes make_row(const Pair& pair) {
   char numbers[6 * (1 + wire::kVarintBytesMax)];
   char* end = numbers;

@@ -2,6 +2,7 @@
 //
 //   'k' main:be64 sub:be32 kind:'p'|'d' -> encoded mvccpb.KeyValue (of a delete: key and mod_revision only)
 //   "Kmeta"                             -> revision:be64 compacted:be64 digest:be64
+//   "Kgaps"                             -> (before:be64 after:be64)*, see revision_gaps.h
 //   "Ks" ...                            -> see row_summaries.h
 //
 // Rows lie in order of revision, so history is one scan. Worked example: the second change of revision 7, a put, lies at
@@ -41,6 +42,16 @@ inline std::string rows_from(int64_t main, int64_t sub = 0) {
   append_big_endian(key, static_cast<uint32_t>(sub));
   return key;
 }
+
+/// The content of kMetaRow. The defaults are those of a store that never held a key.
+struct KeyspaceMeta {
+  int64_t revision = 1;
+  int64_t compacted = 0;
+  uint64_t digest = 0;
+};
+/// DataLoss = malformed.
+Result<KeyspaceMeta> read_keyspace_meta(const storage::EngineView& view);
+void put_keyspace_meta(const KeyspaceMeta& meta, storage::WriteBatch& batch);
 
 struct RowName {
   Revision revision;

@@ -169,6 +169,13 @@ void WatchHub::State::resume_stalled() {
   }
 }
 
+void WatchHub::State::end_as_compacted(Watcher& watcher, std::string head, int64_t compact_revision) {
+  mvcc::wire::append_bool(head, kCanceled, true);
+  mvcc::wire::append_number(head, kCompactRevision, compact_revision);
+  send(*watcher.stream, watcher.id, Bytes(std::move(head)));
+  remove(watcher);
+}
+
 bool WatchHub::State::cancel_compacted(const Keyspace& keyspace, const HeaderInfo& header) {
   for (size_t left = kWatchersPerSlice; !behind.empty() && behind.oldest() < keyspace.compacted(); --left) {
     if (left == 0) return false;
@@ -178,11 +185,7 @@ bool WatchHub::State::cancel_compacted(const Keyspace& keyspace, const HeaderInf
     } else if (RALLY_SERVER_BUG(kCompactedWatchGoesOn)) {
       set_next(watcher, keyspace.compacted());
     } else {
-      std::string response = response_head(header, 0);
-      mvcc::wire::append_bool(response, kCanceled, true);
-      mvcc::wire::append_number(response, kCompactRevision, keyspace.compacted());
-      send(*watcher.stream, watcher.id, Bytes(std::move(response)));
-      remove(watcher);
+      end_as_compacted(watcher, response_head(header, 0), keyspace.compacted());
     }
   }
   return true;

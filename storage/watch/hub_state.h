@@ -296,6 +296,8 @@ struct WatchHub::State {
   // catch_up.cc
   class Slice;
   void resume_stalled();
+  /// `head` is the response's header. The watcher is freed.
+  void end_as_compacted(Watcher& watcher, std::string head, int64_t compact_revision);
   /// Cancels watchers whose next revision is compacted. Returns true if none is left.
   bool cancel_compacted(const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
   ReadHistory choose_slice();

@@ -172,6 +172,11 @@ void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, 
   std::string response = response_head(header, keyspace.revision());
   mvcc::wire::append_bool(response, kCreated, true);
   send(watcher, Bytes(std::move(response)), now);
+  if (const mvcc::RevisionGap* gap = keyspace.gaps().find(request.start_revision())) {
+    // Its client may have seen changes that are lost. The header tells `rallypoint history` where older ones end.
+    return end_as_compacted(watcher, response_head(header, gap->before > keyspace.compacted() ? gap->before : 0),
+                            std::max(gap->after, keyspace.compacted()));
+  }
   // "From now on" is also right on a stream that takes nothing at the moment: it falls behind with the first event.
   const bool from_now_on = request.start_revision() == 0 || (RALLY_SERVER_BUG(kFutureWatchHearsAll) && request.start_revision() > published);
   if (from_now_on && keyspace.revision() == published) set_synced(watcher);

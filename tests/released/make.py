@@ -13,6 +13,7 @@ import argparse
 import json
 import lzma
 import pathlib
+import re
 import subprocess
 import sys
 import tarfile
@@ -65,6 +66,20 @@ def unpack(archive: pathlib.Path, node: Node) -> None:
         )
 
 
+def without_jump(value: Any, before: int, after: int) -> Any:
+    """The answers of a restored member, as if its revision had not jumped from `before` to `after`."""
+    if isinstance(value, list):
+        return [without_jump(part, before, after) for part in value]
+    if not isinstance(value, dict):
+        return value
+    return {
+        key: str(int(part) - after + before)
+        if key.endswith("revision") and int(part) >= after
+        else without_jump(part, before, after)
+        for key, part in value.items()
+    }
+
+
 def answers_of(binary: str | None, archive: pathlib.Path) -> tuple[dict[str, Any], str]:
     """What the binary answers when it is started on that data, and its log."""
     cluster = Cluster(1, binary=binary)
@@ -73,7 +88,10 @@ def answers_of(binary: str | None, archive: pathlib.Path) -> tuple[dict[str, Any
         unpack(archive, node)
         node.start()
         cluster.leader()  # it is not healthy: there is an alarm
-        return content.ask(node), node.log_path.read_text(errors="replace")
+        answers, log = content.ask(node), node.log_path.read_text(errors="replace")
+        if jump := re.search(r"the revision jumps.*saved_revision=(\d+) revision=(\d+)", log):
+            answers = without_jump(answers, int(jump[1]), int(jump[2]))
+        return answers, log
     finally:
         cluster.stop()
 

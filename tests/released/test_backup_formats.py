@@ -13,7 +13,8 @@ from make import answers_of
 
 
 def of_data_alone(answers: dict[str, Any]) -> dict[str, Any]:
-    """A restored cluster has another id, other members and no alarms."""
+    """A restored cluster has another id, other members and no alarms. Hash includes its revision, which has jumped."""
+    del answers["/maintenance/hash {}"]
     for answer in answers.values():
         if isinstance(answer, dict):
             answer.pop("header", None)

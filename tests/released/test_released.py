@@ -30,6 +30,8 @@ def test_answers_are_those_of_the_release(archive: pathlib.Path) -> None:
         for answer in [*recorded.values(), *answers.values()]:
             if isinstance(answer, dict):
                 answer.get("header", {}).pop("cluster_id", None)
+        # The number of Hash includes the revision, which has jumped.
+        answers[HASH]["hash"] = recorded.get(HASH, recorded[HASH_KV])["hash"]
     if HASH not in recorded:  # Before cluster version 6, HashKV gave the number that Hash still gives.
         answers[HASH_KV]["hash"] = answers.pop(HASH)["hash"]
     for question, answer in [*recorded.items(), *answers.items()]:

@@ -140,9 +140,6 @@ void add_supported_options(std::vector<OptionRow>& table) {
      "Restores this backup if an empty cluster would otherwise be founded: this member's directory is "
      "empty, and no other member has data. At all other starts it has no effect. Of directories of "
      "scheduled backups, the members take the newest that any of them has.", kNotBesideFile},
-    {"restore-bump-revision", "N", INTO(restore_bump_revision, Number{.high = kBumpedRevisionMax}), {"0"},
-     "Makes restore-from raise the revision by N and compact the history, so that no revision is used "
-     "twice.", kMayBeEmpty},
   });
 
   add_group("TLS for client, metrics and TCPStore ports", {
@@ -358,6 +355,7 @@ void add_other_etcd_options(std::vector<OptionRow>& table) {
   add(kRefused, "VALUE", "members can't be discovered, list them in --initial-cluster",
       {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy", "discovery-token",
        "discovery-endpoints"});
+  add(kIgnored, "N", "the revision jumps after each restore", {"restore-bump-revision"});
   add(kIgnored, "", "/metrics always serves the series that name no job, user or key", {"anonymous-metrics"});
   add(kIgnored, "VALUE", "a member with data is never a proxy, and without data only off is accepted",
       {"proxy"});

@@ -192,7 +192,10 @@ pb::ClusterAnswer::Plan Enrollment::plan() const {
     plan.set_backup(offers_.empty() ? pb::ClusterAnswer::Plan::MISSING_FILE
                                     : pb::ClusterAnswer::Plan::EXISTING_FILE);
   plan.mutable_offers()->Assign(offers_.begin(), offers_.end());
-  if (inputs_.restored) plan.set_restored(inputs_.restored->hash());
+  // Release 0.5.0 makes no jump. It takes the longer hash for other data, so it leaves the founding to
+  // others.
+  if (inputs_.restored)
+    plan.set_restored(inputs_.restored->hash() + (inputs_.restored->keeps_revision() ? "" : "+"));
   if (choice_) {
     plan.set_chosen_process(choice_->process);
     plan.set_chosen_file(choice_->file);

@@ -46,6 +46,11 @@ bool has_restored(const ClusterAnswer* answer) {
   return !answer->plan().restored().empty();
 }
 
+/// Such a founder has the same data, but must get it from the leader, like one that has none.
+bool would_miss_jump(const ClusterAnswer& answer, const std::optional<pb::Identity::Restored>& own) {
+  return own && !own->keeps_revision() && answer.plan().restored() == own->hash();
+}
+
 /// Of several that are no founders and are told to go on alone, the first by name does so.
 const PeerAnswer* find_earlier_restorer(const Survey& survey, const ClusterAnswer::Plan& own,
                                         const std::string& name) {
@@ -132,8 +137,8 @@ std::string Enrollment::objection_of(const Listed& founder, const ClusterAnswer&
            "); give all the same list and wanted size";
   if (inputs_.restored) {
     if (RALLY_SERVER_BUG(kRestoredHashesIgnored)) return "";
-    const bool differs =
-        !answer.plan().restored().empty() && answer.plan().restored() != inputs_.restored->hash();
+    const bool differs = has_restored(&answer) && answer.plan().restored() != plan().restored() &&
+                         !would_miss_jump(answer, inputs_.restored);
     return differs ? name + " has restored another backup; restore one file with equal options" : "";
   }
   if (!answer.plan().restored().empty())
@@ -165,7 +170,7 @@ Status Enrollment::go_on_alone() {
 bool Enrollment::may_leave_out(const Listed& founder, const Survey& survey, Instant now) const {
   const bool is_wanted =
       goes_on_alone_ || std::ranges::any_of(survey, [&](const PeerAnswer& one) {
-        return one.answer.plan().goes_on_alone() && one.answer.plan().restored() == inputs_.restored->hash();
+        return one.answer.plan().goes_on_alone() && one.answer.plan().restored() == plan().restored();
       });
   const auto answered = answered_at_.find(founder.peer_urls(0));
   return is_wanted && waited(now) >= kWaitForCallers &&
@@ -209,7 +214,8 @@ Decision Enrollment::found(const Survey& survey, Instant now) {
     if (!own && has_restored(answer))
       return wait_because(describe(list[i]) +
                           " has restored the same backup, so this member joins when that one leads");
-    const DirectoryId directory(has_restored(answer) ? answer->directory() : 0);
+    const bool brings_data = has_restored(answer) && !would_miss_jump(*answer, inputs_.restored);
+    const DirectoryId directory(brings_data ? answer->directory() : 0);
     if (!agreed.try_emplace(answer->self().name(), answer->self(), directory).second)
       return wait_because("two founders are named " + answer->self().name() + "; give each its own --name");
   }

@@ -11,6 +11,7 @@
 
 #include "server/common/config/cluster_options.h"
 #include "server/common/config/embedded.h"
+#include "server/common/system/clock.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/directory/state_engine.h"
 #include "server/lifecycle/founding/peer_questions.h"
@@ -45,7 +46,8 @@ Lifecycle::Tools real_tools(storage::FileSystem& fs, const Options& options, std
           std::move(join_secret),
           [] { return std::time(nullptr); },
           [finder = std::make_shared<BackupFinder>(fs, options)] { return finder->find(); },
-          [&options, &fs](const std::string& file) { return restore_at_start(options, fs, file); }};
+          [&options, &fs](const std::string& file) { return restore_at_start(options, fs, file); },
+          [] { return SystemClock().wall_unix_ns() / 1000; }};
 }
 
 /// An embedded and an ordinary member take each other as silent.

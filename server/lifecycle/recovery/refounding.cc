@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "server/common/layer.h"
+#include "server/common/obs/logging.h"
 #include "server/common/threads/snapshot_point.h"
 #include "server/coordination/cluster_info.h"
 #include "server/lifecycle/founding/backup_choice.h"
@@ -10,6 +11,7 @@
 #include "server/state/rows.h"
 #include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_rows.pb.h"
+#include "storage/mvcc/revision_gaps.h"
 
 namespace rallypoint::server {
 namespace {
@@ -51,7 +53,24 @@ void note_predecessor(const pb::ClusterInfo& before, uint64_t cluster_id, const 
   info.add_predecessors(cluster_id);
 }
 
+Status jump_if_planned(const storage::Engine& engine, const raft::Membership& first,
+                       storage::WriteBatch& batch) {
+  const pb::ClusterInfo info = cluster_info_of(first);
+  if (!info.has_jump_unix_us()) return Status::ok();
+  const Result<mvcc::RevisionGap> gap = mvcc::add_revision_jump(engine, info.jump_unix_us(), batch);
+  if (!gap.is_ok()) return gap.status();
+  log_info("the revision jumps, so that none is used twice",
+           {{"saved_revision", gap->before}, {"revision", gap->after}});
+  return Status::ok();
+}
+
 }  // namespace
+
+void plan_revision_jump(raft::Membership& first, int64_t unix_us) {
+  pb::ClusterInfo info = cluster_info_of(first);
+  info.set_jump_unix_us(unix_us);
+  first.context = encode(info);
+}
 
 Status replace_members(storage::Engine& engine, const raft::Membership& membership) {
   const auto row = engine.get(rows::kMeta);
@@ -60,10 +79,13 @@ Status replace_members(storage::Engine& engine, const raft::Membership& membersh
     return Status::data_loss("the snapshot holds no meta row: it is of another kind of state");
   pb::StateMeta meta;
   if (!meta.ParseFromString(**row)) return Status::data_loss("the snapshot's meta row is malformed");
-  meta.set_membership(raft::encode_membership(membership).to_string());
-  meta.set_founding(membership.voters.empty() ? 0
-                                              : founding_of_restored(membership.voters.front().directory));
+  const uint64_t founding =
+      membership.voters.empty() ? 0 : founding_of_restored(membership.voters.front().directory);
   storage::WriteBatch batch;
+  // The founding is written together with the jump, so it shows whether a crash came before or after that.
+  if (meta.founding() != founding) RALLY_RETURN_IF_ERROR(jump_if_planned(engine, membership, batch));
+  meta.set_membership(raft::encode_membership(membership).to_string());
+  meta.set_founding(founding);
   batch.put(std::string(rows::kMeta), meta.SerializeAsString());
   for (const std::string_view table : {rows::kMember, rows::kSession, rows::kAlarm})
     batch.erase_range(std::string(table), rows::end_of(table));
@@ -83,7 +105,7 @@ Status apply_whole_log(StateMachine& machine, const std::vector<raft::Entry>& en
 }
 
 Result<pb::Identity> recover_state(Bootstrapped survivor, const pb::Identity& request, uint64_t cluster_id,
-                                   DirectoryId directory) {
+                                   DirectoryId directory, int64_t unix_us) {
   StateMachine& machine = *survivor.machine;
   const NodeId self = survivor.identity.member;
   // The end of the log may remove this member.
@@ -121,6 +143,7 @@ Result<pb::Identity> recover_state(Bootstrapped survivor, const pb::Identity& re
   if (!request.is_drill()) note_predecessor(before, survivor.identity.cluster_id, machine.applied(), info);
   info.set_is_from_older_copy(request.is_older_copy());
   membership.context = encode(info);
+  plan_revision_jump(membership, unix_us);
 
   pb::Identity file;
   file.set_cluster_id(cluster_id);

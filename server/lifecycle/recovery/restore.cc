@@ -9,7 +9,6 @@
 #include <functional>
 #include <memory>
 
-#include "raft/base/byte_order.h"
 #include "raft/types.h"
 #include "server/common/obs/logging.h"
 #include "server/lifecycle/founding/backup_choice.h"
@@ -30,6 +29,7 @@
 #include "server/common/system/checked_file.h"
 #include "storage/backup/backup.h"
 #include "storage/backup/backup_input.h"
+#include "storage/backup/etcdutl_copy.h"
 #include "storage/mvcc/row.h"
 #include "storage/snapshot/snapshot_file.h"
 #include "storage/snapshot/state_directory.h"
@@ -59,6 +59,7 @@ struct Source {
   storage::SnapshotPoint point;
   std::function<Result<uint64_t>(storage::Engine&)> load;  ///< returns how many rows
   std::string left_out = "the former members and their alarms";
+  bool is_bumped = false;  ///< by the --bump-revision of etcd's etcdutl
 };
 
 bool lies_within(const std::string& path, const std::string& directory) {
@@ -89,12 +90,18 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
   const auto backup = storage::identify_backup(fs, path);
   if (!backup.is_ok()) return backup.status();
   if (backup->format == storage::BackupFormat::kDatabase) RALLY_RETURN_IF_ERROR(check_etcd_has_no_more(fs, path));
+  const Result<bool> is_bumped = backup->format == storage::BackupFormat::kDump ? Result<bool>(false) : storage::was_bumped_by_etcdutl(fs, path);
+  if (!is_bumped.is_ok()) return is_bumped.status();
   if (backup->format != storage::BackupFormat::kSavedByEtcd)
-    return Source{backup->point, [&fs, path](storage::Engine& engine) -> Result<uint64_t> {
+    return Source{.point = backup->point,
+                  .load = [&fs, path](storage::Engine& engine) -> Result<uint64_t> {
                     const auto loaded = storage::load_backup(fs, path, engine);
                     return loaded.is_ok() ? Result<uint64_t>(loaded->rows) : loaded.status();
-                  }};
-  Source source{{kImportTerm, kImportIndex, {}}, [&fs, path, checks_log](storage::Engine& engine) { return import_etcd(fs, path, engine, checks_log); }};
+                  },
+                  .is_bumped = *is_bumped};
+  Source source{.point = {kImportTerm, kImportIndex, {}},
+                .load = [&fs, path, checks_log](storage::Engine& engine) { return import_etcd(fs, path, engine, checks_log); },
+                .is_bumped = *is_bumped};
   if (checks_log) source.left_out += "; any v2 keys of etcd, which it does not keep in this file";
   if (backup->has_outdated_rows) source.left_out += "; the outdated v2 keys, runs, jobs and worker stores from before the move to etcd";
   return source;
@@ -103,19 +110,15 @@ Result<Source> open_source(storage::FileSystem& fs, const std::string& path, con
 /// Raises the revision and compacts up to it, as etcdutl does. The members delete the compacted rows later.
 Status bump_revision(storage::Engine& engine, uint64_t amount) {
   if (amount == 0) return Status::ok();
-  const auto row = engine.get(mvcc::kMetaRow);
-  if (!row.is_ok()) return row.status();
-  if (row->has_value() && (*row)->size() != 24) return Status::data_loss("the keyspace's meta row is malformed");
-  const uint64_t saved = row->has_value() ? big_endian_at<uint64_t>(**row) : 1;
+  const Result<mvcc::KeyspaceMeta> meta = mvcc::read_keyspace_meta(engine);
+  if (!meta.is_ok()) return meta.status();
+  const auto saved = static_cast<uint64_t>(meta->revision);
   if (saved > kBumpedRevisionMax || amount > kBumpedRevisionMax - saved)
     return Status::invalid_argument("the revision " + std::to_string(saved) + " can't be raised by " + std::to_string(amount) +
                                     ", because the sum must not exceed " + std::to_string(kBumpedRevisionMax) + "; give a smaller number");
-  std::string meta;
-  append_big_endian(meta, saved + amount);
-  append_big_endian(meta, saved + amount);
-  append_big_endian(meta, row->has_value() ? big_endian_at<uint64_t>(**row, 16) : 0);
+  const auto raised = static_cast<int64_t>(saved + amount);
   storage::WriteBatch batch;
-  batch.put(std::string(mvcc::kMetaRow), std::move(meta));
+  mvcc::put_keyspace_meta({raised, raised, meta->digest}, batch);
   return engine.write(batch);
 }
 
@@ -155,6 +158,7 @@ pb::Identity restored_identity(const Options& options, const Source& source, uin
   describe_lineage(source.point, cluster_id, lineage);
   *restored.mutable_origins() = origins_after(lineage);
   restored.set_token(options.initial_cluster_token);
+  restored.set_keeps_revision(source.is_bumped || options.restore_bump_revision != 0);
   for (const InitialMember& member : options.initial_cluster) *restored.add_founders() = listed_as(member.name, member.peer_urls);
   return identity;
 }
@@ -256,7 +260,6 @@ Result<std::string> source_in_directory(storage::FileSystem& fs, const std::stri
 }
 
 Result<Restored> import_etcd_folder(Options options, storage::FileSystem& fs, const EtcdFolder& folder, pb::Identity::Restored agreed) {
-  // The option belongs to --restore-from.
   options.restore_bump_revision = read_restore_note(fs, folder.path).value_or(pb::RestoreNote()).bump_revision();
   const std::string& dir = options.data_dir;
   const bool is_offered = folder.use == EtcdFolder::Use::kOffered;
@@ -264,6 +267,8 @@ Result<Restored> import_etcd_folder(Options options, storage::FileSystem& fs, co
   // If etcd starts after this check, the record no longer matches, and the member does not serve the data.
   if (const Result<std::string> now = fingerprint_of_etcd_folder(fs, folder.path); !now.is_ok() || *now != folder.fingerprint)
     return Status::failed_precondition("it has changed since this member started; stop etcd, and start this member again");
+  // etcd's own directory lacks no write, unless etcdutl has just made it from a backup.
+  agreed.set_keeps_revision(is_offered && !is_freshly_restored(fs, folder.path, etcd_log_path(options, fs, folder.path)));
   const Result<std::string> member = EtcdMarker(options, fs).make_room_for_log(folder.path);
   if (!member.is_ok()) return member.status();
   RALLY_RETURN_IF_ERROR(record_import(fs, dir, ImportStage::kBegun, folder.fingerprint));
@@ -282,13 +287,9 @@ Status restore_at_start(const Options& options, storage::FileSystem& fs, const s
     return {restored.status().code(), "--restore-from: no founder has data, and the restore has failed: " + restored.status().message() +
                                           ". Name a good backup, or remove the option from all founders to begin with an empty cluster"};
   log_info("restored a backup", {{"file", file},
-                                 {"saved_revision", restored->saved_revision},
                                  {"revision", restored->revision},
                                  {"found", restored->contents},
                                  {"left_out", restored->left_out}});
-  log_warning(options.restore_bump_revision == 0
-                  ? "revisions after the backup's are used again, so fencing tokens repeat and watchers may miss changes; see --restore-bump-revision"
-                  : "if this file was restored before with the same --restore-bump-revision, the revisions since then are used again");
   return Status::ok();
 }
 

@@ -6,6 +6,7 @@
 // The keyspace with its revisions, history and leases, the v2 tree, and the answers kept for idempotency keys are those of the
 // snapshot; members, their sessions and alarms are not. The directory has no identity yet. Its first start founds a cluster with
 // a new id (server/lifecycle/founding/enrollment.h), so members of the old cluster that still run are strangers to it.
+// The revision jumps then (server/lifecycle/recovery/refounding.h), unless the restore was told by how much to raise it.
 #pragma once
 
 #include <cstdint>

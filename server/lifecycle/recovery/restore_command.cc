@@ -41,10 +41,8 @@ constexpr const char* kRestoreUsage =
     "directory "
     "of a stopped member.\n"
     "If root runs it, the files get the owner of --data-dir. With --group-access, its group may read them.\n"
-    "  --bump-revision N --mark-compacted   Raise the revision by N and compact the history. Then no "
-    "revision\n"
-    "                                       or fencing token is used twice, and watchers read the keys "
-    "anew.\n";
+    "The restored cluster's revision jumps by the clock, so no revision or fencing token is used twice.\n"
+    "  --bump-revision N --mark-compacted   Raise the revision by N instead, and compact the history.\n";
 
 struct RestoreArguments {
   std::vector<std::string> words;           ///< The arguments that are neither options nor their values.
@@ -153,11 +151,7 @@ void print_summary(const Restored& restored) {
   if (restored.revision != restored.saved_revision)
     std::printf("The revision is now %" PRId64 ", and all earlier ones are compacted.\n", restored.revision);
   else
-    std::printf(
-        "If the old cluster got beyond revision %" PRId64
-        ", revisions and fencing tokens will repeat, and watchers will miss changes. To prevent that, "
-        "restore with --bump-revision 1000000000 --mark-compacted.\n",
-        restored.revision);
+    std::puts("The revision jumps when the cluster starts, so that none is used twice.");
 }
 
 bool is_backup_directory(storage::FileSystem& fs, const std::string& path) {

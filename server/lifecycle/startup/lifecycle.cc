@@ -66,8 +66,8 @@ Result<pb::Identity> Lifecycle::complete_changes() {
     if (!survivor.is_ok()) return survivor.status();
     survivor->machine->set_guard(guard->get());
     const uint64_t cluster_id = context_.tools.random();
-    auto recovered =
-        recover_state(std::move(*survivor), file, cluster_id, DirectoryId(context_.tools.random()));
+    auto recovered = recover_state(std::move(*survivor), file, cluster_id,
+                                   DirectoryId(context_.tools.random()), context_.unix_us());
     if (!recovered.is_ok()) return recovered.status();
     file = std::move(*recovered);
     RALLY_RETURN_IF_ERROR(write_identity(context_.fs, context_.dir, file));

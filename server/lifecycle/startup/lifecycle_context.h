@@ -45,6 +45,8 @@ struct LifecycleTools {
   /// server/lifecycle/recovery/restore.h).
   std::function<std::vector<pb::BackupOffer>()> find_backups = nullptr;
   std::function<Status(const std::string& file)> restore = nullptr;
+  /// The wall clock by which the revision jumps. If it is null, it always shows 0.
+  std::function<int64_t()> unix_us = nullptr;
 };
 
 struct LifecycleVerdict {
@@ -66,6 +68,7 @@ struct LifecycleContext {
   /// Logs `line` unless it was the last one.
   void log_advice(const std::string& line, bool is_normal = false);
   [[nodiscard]] int64_t unix_time() const { return tools.unix_time ? tools.unix_time() : 0; }
+  [[nodiscard]] int64_t unix_us() const { return tools.unix_us ? tools.unix_us() : 0; }
   [[nodiscard]] EtcdMarker marker() const { return {options, fs}; }
   /// True if an operator's request waits in the directory.
   [[nodiscard]] bool has_request() const;

@@ -12,6 +12,7 @@
 #include "server/lifecycle/directory/data_directory.h"
 #include "server/lifecycle/directory/quarantine.h"
 #include "server/lifecycle/recovery/evidence.h"
+#include "server/lifecycle/recovery/refounding.h"
 #include "server/lifecycle/recovery/restore.h"
 
 namespace rallypoint::server {
@@ -185,7 +186,11 @@ Status WaitingState::replace_etcd_data(const Enrollment::Decision& decision) {
 Status WaitingState::take_identity(const Enrollment::Decision& decision) {
   if (etcd_.use == EtcdFolder::Use::kOffered) RALLY_RETURN_IF_ERROR(replace_etcd_data(decision));
   if (decision.kind == Enrollment::Decision::Kind::kFound && file_.has_restored()) {
-    file_.set_first_membership(raft::encode_membership(decision.membership).to_string());
+    // The founder that decides reads the clock and draws the secret. The others get both from it.
+    raft::Membership first = decision.membership;
+    if (decision.token_secret.empty() && !file_.restored().keeps_revision())
+      plan_revision_jump(first, context_.unix_us());
+    file_.set_first_membership(raft::encode_membership(first).to_string());
     std::string secret = decision.token_secret;
     while (secret.size() < auth::kSecretBytes) {
       const uint64_t drawn = context_.tools.random();

@@ -20,9 +20,11 @@ def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[.
     wait_for_newest_version(node)
     cli = Cli(node.cluster.binary, node.client_url)
     cli.ok("quota", "set", "/team/", "--keys", "1")
-    for wrong in ("9.0", "8.0", "five", "0.5.0", "0.99.0"):
+    for wrong in ("10.0", "9.0", "five", "0.99.0"):
         code, _, said = cli("downgrade", "enable", wrong)
-        assert code != 0 and "valid targets are 7.0, 6.0, 5.0, 4.0, 3.0, 2.0, 1.0" in said
+        assert code != 0 and "valid targets are 8.0, 7.0, 6.0, 5.0, 4.0, 3.0, 2.0, 1.0" in said
+    code, _, said = cli("downgrade", "validate", "0.5.0")
+    assert code == 0 and said == "Release 0.5.0 has cluster version 8.0.\n"
     code, _, said = cli("downgrade", "validate", "0.4.0")
     assert code == 0 and "has cluster version 7.0" in said and "start script" in said
     assert "slow nodes" in said and "ended jobs" not in said
@@ -33,7 +35,7 @@ def test_quotas_return_and_losses_and_targets_are_named(make_cluster: Callable[.
         assert "ended jobs" in said and "Lighthouses" not in said and "quotas" not in said
     for action, target in (("validate", "1.0"), ("enable", "0.1.0")):
         code, out, said = cli("downgrade", action, target)
-        assert code == 0 and out.startswith(f"Downgrade {action} success, cluster version 8.0\n")
+        assert code == 0 and out.startswith(f"Downgrade {action} success, cluster version 9.0\n")
         assert "Lighthouses" in said and "quotas do not apply meanwhile" in said
 
     cli.ok("put", "/team/a", "v")

@@ -146,10 +146,12 @@ def test_a_revision_without_a_row_survives_both_ways(ours: NewMember, etcds: New
     V3(first).put("gone", "v")
     V3(first).delete("gone")
     V3(first).post("/kv/compaction", {"revision": 4, "physical": True})  # etcd 3.4 removes the delete.
-    node = first
+    node, revision = first, 4
     for make in (ours, etcds, ours, ours):
         node = real_etcd.start_from(make(), save(node))
-        assert V3(node).revision() == 4
+        before, revision = revision, V3(node).revision()
+        assert revision > before if make is ours else revision == before
+        assert V3(node).get("kept", revision=before) == "v"
         assert [pair["key"] for pair in V3(node).range("\0", "\0")] == [encode("kept")]
         if make is ours:
             real_etcd.wait_for_etcds_format(node)

@@ -65,7 +65,8 @@ def test_the_start_imports_all_once(make_cluster: MakeCluster, backup: Path) -> 
     before = contents(node.data_dir / "member")
     assert check_config(node) == 0
     check_whole(node.start())
-    assert V3(node).revision() == 4
+    jumped = V3(node).revision()
+    assert jumped > 10**9
     V3(node).put("k", "newer")
     node.kill()
     check_whole(node.start(), "newer")
@@ -75,7 +76,7 @@ def test_the_start_imports_all_once(make_cluster: MakeCluster, backup: Path) -> 
     # The directory now stands for the member's data, and not for the backup.
     second = alone(node.cluster, "second")
     done = restore(node.cluster, node.data_dir, second)
-    assert done.returncode == 0 and "Found: revision 5" in done.stdout, done
+    assert done.returncode == 0 and f"Found: revision {jumped + 1}," in done.stdout, done
 
     (node.data_dir / "identity").unlink()
     for name in ("wal", "state"):

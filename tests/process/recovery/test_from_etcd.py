@@ -104,7 +104,7 @@ def test_etcds_keys_come_with_revisions_history_and_leases(make_cluster, etcds_d
     assert said.returncode == 0, said.stderr
     node.start().wait_healthy()
     store = V3(node)
-    assert store.revision() == 622
+    assert store.revision() > 10**9 and "revision 622" in said.stdout
     assert len(store.range("\0", "\0", limit=1000)) == 401
     assert store.get("many/0002") == "second 2" and store.get("many/0300") is None
     assert store.get("many/0302", revision=505) == "first 302", "it was written again at 561"

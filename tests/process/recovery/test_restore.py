@@ -32,7 +32,7 @@ def saved(cluster, tmp_path):
     V3(cluster.nodes[2]).revision()  # a snapshot is what its member has applied: now all of that
     assert etcdctl("snapshot", "save", str(path), node=cluster.nodes[2]).returncode == 0
     revision = one.revision()
-    digest = one.hash_kv(0)
+    digest = one.hash_kv(revision)
     one.put("later", "not in it")
     return path, revision, digest, lease
 
@@ -64,7 +64,7 @@ def test_a_snapshot_comes_back_with_history_leases_and_v2_and_the_cluster_grows_
     cluster.nodes[:] = [first]  # the harness names and stops these from here on
     first.start().wait_healthy()
     again = V3(first)
-    assert (again.revision(), again.hash_kv(0)) == (revision, digest)
+    assert again.revision() > revision + 1 and again.hash_kv(revision) == digest
     assert again.get("key3") == "second 3" and again.get("key3", revision=42) == "first 3"
     assert again.get("key7") == "second 7" and again.get("later") is None
     with pytest.raises(V3Error, match="compacted"):

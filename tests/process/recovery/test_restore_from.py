@@ -42,8 +42,8 @@ def wipe(node: Node) -> None:
 def test_the_option_stays_through_restarts_a_lost_disk_and_the_loss_of_all(
     make_cluster: MakeCluster, backup: Path
 ) -> None:
-    cluster = make_cluster(3, "--restore-from", str(backup), "--restore-bump-revision", "1000")
-    assert values(cluster) == {"saved"} and V3(cluster.nodes[2]).revision() == 1002
+    cluster = make_cluster(3, "--restore-from", str(backup))
+    assert values(cluster) == {"saved"} and V3(cluster.nodes[2]).revision() > 10**9
     V3(cluster.nodes[1]).put("k", "newer")
     for node in cluster.nodes:
         node.kill()

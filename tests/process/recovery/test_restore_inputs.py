@@ -157,10 +157,10 @@ def test_a_bad_transfer_never_leaves_a_whole_backup_on_the_output(run: Run, back
         assert done.returncode != 0 and reason in done.stderr and done.stdout == b""
 
 
-def test_a_restore_says_what_it_found_and_that_revisions_repeat(run: Run, backup: bytes) -> None:
+def test_a_restore_says_what_it_found_and_that_the_revision_jumps(run: Run, backup: bytes) -> None:
     said = run("snapshot restore - --data-dir d", input=backup).stdout.decode()
     assert f"revision {REVISION}, 3 keys, 1 lease, 0 users, 0 roles, 0 jobs, 0 runs, 1 v2 key;" in said
-    assert "Left out: the former members" in said and "fencing tokens will repeat" in said
+    assert "Left out: the former members" in said and "The revision jumps" in said
 
 
 def test_members_that_bump_the_revision_alike_form_one_cluster(

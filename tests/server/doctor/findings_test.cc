@@ -213,10 +213,11 @@ TEST(Findings, OneMemberCausesEach) {
 }
 
 TEST(Findings, AllMembersCauseEach) {
-  const auto uncompacted = [](Report& r, int64_t compacted, int64_t revision) {
+  const auto uncompacted = [](Report& r, uint64_t old_bytes, uint64_t quota_bytes) {
     r.set_compacts_automatically(false);
-    r.set_compacted_revision(compacted);
-    r.set_revision(revision);
+    r.set_old_bytes(old_bytes);
+    r.set_quota_used_bytes(old_bytes + 100);
+    r.set_quota_bytes(quota_bytes);
   };
   const Cause causes[] = {
       {"ERROR leader: There is no leader", [](Report& r) { r.set_leader_id(0); }},
@@ -225,11 +226,12 @@ TEST(Findings, AllMembersCauseEach) {
       {"WARNING versions: A downgrade",
        [](Report& r) { r.set_cluster_version(4), r.set_is_downgraded(true); }},
       {"ERROR alarms: The alarm NOSPACE", [](Report& r) { r.add_alarms()->set_type("NOSPACE"); }},
-      {"NOTE compaction", [&](Report& r) { uncompacted(r, 0, 10); }},
-      {"NOTE compaction", [&](Report& r) { uncompacted(r, 5'000'000, 5'001'000); }},
-      {"WARNING compaction: Automatic compaction is off, and 1000001 revisions",
-       [&](Report& r) { uncompacted(r, 1, 1'000'002); }},
-      {"WARNING compaction", [&](Report& r) { uncompacted(r, 0, 100), r.set_quota_used_bytes(600'000); }},
+      {"NOTE compaction", [&](Report& r) { uncompacted(r, 1000, 1'000'000); }},
+      {"NOTE compaction",
+       [&](Report& r) { uncompacted(r, 1000, 1'000'000), r.set_revision(int64_t{1} << 46); }},
+      {"WARNING compaction: Automatic compaction is off, and the old revisions",
+       [&](Report& r) { uncompacted(r, 100'000'001, 1'000'000'000); }},
+      {"WARNING compaction", [&](Report& r) { uncompacted(r, 600'000, 1'000'000); }},
       {"NOTE users", [](Report& r) { r.set_has_authentication(false); }},
       {"WARNING users: Authentication is off, so anybody who reaches a or b or c",
        [](Report& r) { r.set_has_authentication(false), r.mutable_ports(0)->set_verifies_callers(false); }},

@@ -20,8 +20,11 @@ void History::applied(size_t node, const server::StateMachine& machine, uint64_t
   const int64_t from = std::max({seen_[node] + 1, keyspace.compacted() + 1, int64_t{2}});
   seen_[node] = revision;
   compacted_ = std::max(compacted_, keyspace.compacted());
+  if (keyspace.gaps().all().size() > gaps_.all().size()) gaps_ = keyspace.gaps();
   if (from > revision) return;
-  std::vector<std::vector<Change>> found(static_cast<size_t>(revision - from + 1));
+  const int64_t first = gaps_.next_written(from);
+  const auto place_of = [&](int64_t main) { return static_cast<size_t>(gaps_.without_jumps(main) - gaps_.without_jumps(first)); };
+  std::vector<std::vector<Change>> found(first > revision ? 0 : place_of(revision) + 1);
   auto end = keyspace.history({from, 0}, revision, SIZE_MAX, [&](mvcc::Event&& event) {
     Change change;
     change.is_delete = event.is_delete;
@@ -29,20 +32,21 @@ void History::applied(size_t node, const server::StateMachine& machine, uint64_t
     change.encoded = event.kv.to_string();
     NODE_REQUIRE(event.revision.main <= last() || change.kv.ParseFromString(change.encoded), property::kOneHistory, "malformed pair at", event.revision.main);
     NODE_REQUIRE(event.revision.main >= from && event.revision.main <= revision, property::kOneHistory, "revision", event.revision.main);
-    found[static_cast<size_t>(event.revision.main - from)].push_back(std::move(change));
+    found.at(place_of(event.revision.main)).push_back(std::move(change));
   });
   NODE_REQUIRE(end.is_ok(), property::kOneHistory, "node", node + 1, "history", end.status());
-  for (int64_t r = from; r <= revision; ++r) {
-    std::vector<Change>& theirs = found[static_cast<size_t>(r - from)];
+  for (int64_t r = first; r <= revision; r = gaps_.next_written(r + 1)) {
+    std::vector<Change>& theirs = found[place_of(r)];
     NODE_REQUIRE(!theirs.empty(), property::kOneHistory, "node", node + 1, "has nothing at revision", r);
-    if (r == last() + 1) {
-      append(std::move(theirs));
+    if (r == gaps_.next_written(last() + 1)) {
+      append(r, std::move(theirs));
       continue;
     }
     NODE_REQUIRE(r <= last(), property::kOneHistory, "node", node + 1, "jumps to", r, "from", last());
     NODE_REQUIRE(theirs.size() == at(r).size(), property::kOneHistory, "node", node + 1, "revision", r);
     for (size_t i = 0; i < theirs.size(); ++i) check_equal(at(r)[i], theirs[i], node);
   }
+  last_ = std::max(last_, revision);  // It may be the end of a gap.
 }
 
 void History::check_equal(const Change& ours, const Change& theirs, size_t node) const {
@@ -52,8 +56,8 @@ void History::check_equal(const Change& ours, const Change& theirs, size_t node)
   broken(property::kOneHistory, "node", node + 1, "has", pair.ShortDebugString(), "others have", ours.kv.ShortDebugString());
 }
 
-void History::append(std::vector<Change> changes) {
-  const int64_t revision = last() + 1;
+void History::append(int64_t revision, std::vector<Change> changes) {
+  last_ = revision;
   for (const Change& change : changes) {
     NODE_REQUIRE(change.kv.mod_revision() == revision, property::kOneHistory, "revision", revision, "holds", change.kv.ShortDebugString());
     Versions& versions = versions_[change.key];

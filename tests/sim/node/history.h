@@ -36,10 +36,13 @@ class History {
   void applied(size_t node, const server::StateMachine& machine, uint64_t digest);
 
   // ---- for the clients ----
-  [[nodiscard]] int64_t last() const { return static_cast<int64_t>(by_revision_.size()) - 1; }
+  [[nodiscard]] int64_t last() const { return last_; }
   /// The most that any member was ever compacted to.
   [[nodiscard]] int64_t compacted() const { return compacted_; }
-  [[nodiscard]] const std::vector<Change>& at(int64_t revision) const { return by_revision_[static_cast<size_t>(revision)]; }
+  /// Empty for a revision that a jump has skipped or reached.
+  [[nodiscard]] const std::vector<Change>& at(int64_t revision) const {
+    return by_revision_[gaps_.next_written(revision) != revision ? 0 : static_cast<size_t>(gaps_.without_jumps(revision))];
+  }
   /// The pair of a key as of a revision; null = none.
   [[nodiscard]] const mvccpb::KeyValue* find(const std::string& key, int64_t revision) const;
   /// Of all keys in [key, end) (end empty: the one key), in order.
@@ -71,10 +74,12 @@ class History {
   static const mvccpb::KeyValue* find_in(const Versions& versions, int64_t revision);
   void check_equal(const Change& ours, const Change& theirs, size_t node) const;
   void check_refused(const std::string& value) const;
-  void append(std::vector<Change> changes);
+  void append(int64_t revision, std::vector<Change> changes);
 
   World& world_;
-  std::vector<std::vector<Change>> by_revision_;
+  std::vector<std::vector<Change>> by_revision_;  ///< without the gaps
+  mvcc::RevisionGaps gaps_;
+  int64_t last_ = 1;
   std::map<std::string, Versions> versions_;
   std::unordered_map<std::string, int64_t> values_;  ///< values are unique: where each one was written
   std::unordered_set<std::string> refused_;

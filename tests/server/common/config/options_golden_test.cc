@@ -61,7 +61,6 @@ const Trial kTrials[] = {
     {"backup-dir restore-from", "|/a|-|s3://a|default.rallypoint/a"},
     {"backup-interval", "|999ms|1s|366d|367d|0x10d|5", "backup-dir=/b"},
     {"backup-keep", "|0|1|10000|10001|a"},
-    {"restore-bump-revision", "|0|4611686018427387904|4611686018427387905"},
     {"client-crl-file client-cert-allowed-cn client-cert-allowed-hostname", ",|a,b",
      kClientTls + " trusted-ca-file=/t"},
     {"peer-crl-file peer-cert-allowed-cn peer-cert-allowed-hostname", ",|a,b",

@@ -194,6 +194,20 @@ TEST_F(EnrollmentTest, ARestoredMemberWaitsForAFounderThatListsAnUnknownMember) 
   EXPECT_EQ(decide(survey).kind, EnrollmentKind::kFound);
 }
 
+TEST_F(EnrollmentTest, ARestoredFounderThatWouldNotJumpGetsItsDataFromTheLeader) {
+  pb::Identity::Restored restored;
+  restored.set_hash("h");
+  start("b", {}, {.directory = DirectoryId(2), .restored = restored});
+  Survey survey = {waiting("a"), waiting("c")};
+  survey[0].answer.set_directory(1);
+  survey[0].answer.mutable_plan()->set_restored("h");  // Release 0.5.0 says this.
+  survey[1].answer.set_directory(3);
+  const Enrollment::Decision decision = decide(survey);
+  ASSERT_EQ(decision.kind, EnrollmentKind::kFound);
+  EXPECT_EQ(decision.membership.voters.size(), 2u);
+  EXPECT_EQ(decision.membership.returning.size(), 1u);
+}
+
 TEST_F(EnrollmentTest, NoEmptyClusterIsFoundedWhileAnyProcessHasDataOfEtcd) {
   start("a");
   PeerAnswer guest = waiting("d");

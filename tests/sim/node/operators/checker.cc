@@ -77,7 +77,10 @@ void Checker::on_identity(Record& record, const server::StateMachine& state) {
 
 void Checker::check_founding(const Record& record, const server::StateMachine& state, Cluster& cluster) {
   const pb::ClusterInfo info = server::cluster_info_of(record.membership());
-  cluster.first_revision = state.v3().keyspace().revision();
+  const mvcc::Keyspace& keyspace = state.v3().keyspace();
+  const auto gaps = keyspace.gaps().all();
+  cluster.first_revision =
+      info.has_jump_unix_us() && !gaps.empty() ? gaps.back().before : keyspace.revision();
   if (record.past.is_drill) return world_.counters.add("drills");
   if (!info.predecessors().empty()) return check_recovery(record, info);
   world_.counters.add(record.last.index.is_zero() ? "clusters founded" : "clusters restored");
@@ -315,7 +318,8 @@ void Checker::count_losses(uint64_t remaining) {
   const History& history = clusters_.at(remaining).history;
   for (const auto& [id, cluster] : clusters_) {
     for (const Put& put : cluster.acknowledged) {
-      if (put.revision <= history.last() && history.at(put.revision).front().kv.value() == put.value)
+      const auto is_the_put = [&](const Change& change) { return change.kv.value() == put.value; };
+      if (put.revision <= history.last() && std::ranges::any_of(history.at(put.revision), is_the_put))
         continue;
       world_.counters.add(cluster.is_replaced ? "writes lost in a cluster that was recovered"
                                               : "writes lost in a cluster that the operator gave up");

@@ -106,7 +106,7 @@ class Checker {
     size_t recovered_by = 0;  ///< with `recovered_at`, of its newest successor
     Instant recovered_at;
     uint64_t predecessor = 0;
-    int64_t first_revision = 0;
+    int64_t first_revision = 0;     ///< before its jump
     std::optional<Instant> led_at;  ///< the last turn of a leader
     std::optional<Exemption> exemption;
     raft::EntryId applied;                                  ///< the newest on any member
