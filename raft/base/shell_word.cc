@@ -21,7 +21,8 @@ std::string shell_word(std::string_view word) {
   constexpr std::string_view kDigits = "0123456789abcdef";
   for (const char c : word) {
     const auto byte = static_cast<unsigned char>(c);
-    text += is_plain(byte) ? std::string{c} : std::string{'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 15U]};
+    text +=
+        is_plain(byte) ? std::string{c} : std::string{'\\', 'x', kDigits[byte >> 4U], kDigits[byte & 15U]};
   }
   return "$'" + text + "'";
 }

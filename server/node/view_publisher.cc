@@ -355,13 +355,14 @@ void ViewPublisher::add_store(ClusterView& view) const {
   const mvcc::Keyspace& keyspace = machine.v3().keyspace();
   const watch::WatchHub& hub = requests_.v3().hub();
   const bool has_compacted = view.serial != 0 && keyspace.compacted() > view.store.compacted;
-  view.store = {.newest_bytes = keyspace.newest_bytes(),
-                .watchers = hub.watchers(),
-                .slow_watchers = hub.slow_watchers(),
-                .watch_streams = hub.streams(),
-                .events = hub.events_sent(),
-                .pending_events = hub.events_pending(),
-                .compacted_unix_ns = has_compacted ? replica_.time.wall_unix_ns() : view.store.compacted_unix_ns};
+  view.store = {
+      .newest_bytes = keyspace.newest_bytes(),
+      .watchers = hub.watchers(),
+      .slow_watchers = hub.slow_watchers(),
+      .watch_streams = hub.streams(),
+      .events = hub.events_sent(),
+      .pending_events = hub.events_pending(),
+      .compacted_unix_ns = has_compacted ? replica_.time.wall_unix_ns() : view.store.compacted_unix_ns};
   add_counts(view.store, machine);
   view.db_bytes = machine.engine()->bytes_used();
   view.db_bytes_in_use = static_cast<uint64_t>(keyspace.live_bytes());

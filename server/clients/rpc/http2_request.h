@@ -74,7 +74,9 @@ class Http2Request final : public RpcHandler, public Responder {
   /// Keeps GrpcCore's number of short requests up to date.
   void recount();
   [[nodiscard]] bool lasts() const { return is_watching_ || (exchange_ && exchange_->lasts()); }
-  [[nodiscard]] WebGuard::Request for_guard() const { return request_.for_guard(site_.is_tls, peer().address); }
+  [[nodiscard]] WebGuard::Request for_guard() const {
+    return request_.for_guard(site_.is_tls, peer().address);
+  }
 
   GrpcCall& call_;
   GrpcCore& core_;

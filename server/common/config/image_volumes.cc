@@ -273,7 +273,8 @@ Status check_volumes(const Options& options, std::vector<std::string>& warnings)
                                  : "To take its keys over, give --import-etcd-data and --data-dir=";
   return Status::failed_precondition(
       finding + ", and a new store in " + options.data_dir + " would leave it unused. " +
-      (is_readable ? advice + shell_word(other->string()) : remedy_for_rights(nearest_visible(*other / "member"))) +
+      (is_readable ? advice + shell_word(other->string())
+                   : remedy_for_rights(nearest_visible(*other / "member"))) +
       ". To begin without its keys, rename its folder member/ or do not mount it");
 }
 

@@ -314,8 +314,8 @@ Decision Enrollment::choose_restorer(const Answers& waiting, const Agreed& agree
     const std::string cause =
         "only " + std::to_string(waiting.size()) + " of the " + std::to_string(wanted_) +
         " wanted members run, and the others may have newer data than --restore-from. Start them";
-    return wait_because(best.is_ok() ? cause + ", or run `rallypoint recover --from " + shell_word(best->offer->file()) +
-                                           "` on " + best->by->self().name()
+    return wait_because(best.is_ok() ? cause + ", or run `rallypoint recover --from " +
+                                           shell_word(best->offer->file()) + "` on " + best->by->self().name()
                                      : cause + ", or lower the wanted size");
   }
   if (best.is_ok()) return choose(*best->by, best->offer->file());

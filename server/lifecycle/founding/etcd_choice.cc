@@ -15,8 +15,9 @@ namespace {
 using EtcdOffers = std::vector<OfferedEtcdData>;
 
 std::string restore_in_spite(const OfferedEtcdData& best) {
-  return "run `rallypoint snapshot restore " + shell_word(best.offer->folder() + "/snap/db") + " --data-dir NEW` on " +
-         best.by + ", rename the folder member/ on all members, and start them with --data-dir NEW";
+  return "run `rallypoint snapshot restore " + shell_word(best.offer->folder() + "/snap/db") +
+         " --data-dir NEW` on " + best.by +
+         ", rename the folder member/ on all members, and start them with --data-dir NEW";
 }
 
 Status check_one_history(const EtcdOffers& offers, const OfferedEtcdData& best) {

@@ -39,8 +39,8 @@ Status etcd_found(storage::FileSystem& fs, const std::string& member, const std:
   const std::string advice = lacks_etcds_database(fs, member)
                                  ? "It has no " + database + " from which --import-etcd-data could take keys"
                                  : "To take its keys over, stop etcd and start all members with " +
-                                       how_to_start + ", or run `rallypoint snapshot restore " + shell_word(database) +
-                                       " --data-dir NEW`";
+                                       how_to_start + ", or run `rallypoint snapshot restore " +
+                                       shell_word(database) + " --data-dir NEW`";
   return Status::failed_precondition(member + " holds data of etcd, which a new store would leave unused. " +
                                      advice + ". To begin without the keys of etcd, rename that folder");
 }
@@ -87,8 +87,9 @@ Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs
 }
 
 std::string how_to_import_again(const std::string& member, const std::string& data_dir) {
-  return (member.ends_with(kKeptEtcdFolder) ? "run `rallypoint undo-import --data-dir " + shell_word(data_dir) + "`"
-                                            : "move all but member/ out of " + data_dir) +
+  return (member.ends_with(kKeptEtcdFolder)
+              ? "run `rallypoint undo-import --data-dir " + shell_word(data_dir) + "`"
+              : "move all but member/ out of " + data_dir) +
          " on all members, and start them with --import-etcd-data";
 }
 

@@ -103,7 +103,8 @@ Status check_rights_to_read(const std::string& member, const std::string& log_pa
   const std::string user = std::to_string(::geteuid());
   return Status::failed_precondition(member + " holds data of etcd, but the user " + user + " can't read " +
                                      *denied + ". Run this member as the user of etcd, or run `chown -R " +
-                                     user + " " + shell_word(denied->starts_with(member) ? member : log_path) + "`");
+                                     user + " " +
+                                     shell_word(denied->starts_with(member) ? member : log_path) + "`");
 }
 
 }  // namespace rallypoint::server

@@ -201,8 +201,9 @@ Result<EtcdutlImport> plan_first_import(const Options& options, storage::FileSys
   }
   return Status::failed_precondition(
       member + " holds a backup that etcdutl has restored, but " + dir +
-      " also holds other data of a member. To start from the backup, run `mkdir NEW && mv " + shell_word(member) +
-      " NEW` and start with --data-dir NEW. To keep the member's data, run `rm -r " + shell_word(member) + "`");
+      " also holds other data of a member. To start from the backup, run `mkdir NEW && mv " +
+      shell_word(member) + " NEW` and start with --data-dir NEW. To keep the member's data, run `rm -r " +
+      shell_word(member) + "`");
 }
 
 }  // namespace

@@ -142,7 +142,9 @@ def test_an_empty_chunked_body_that_is_cut_does_no_harm(member: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    "start", [b"", b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n"], ids=["unread", "behind a watch"]
+    "start",
+    [b"", b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n"],
+    ids=["unread", "behind a watch"],
 )
 def test_pipelined_requests_are_not_kept(member: Any, start: bytes) -> None:
     with connect(member.client_port) as connection:

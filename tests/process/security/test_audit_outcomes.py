@@ -33,7 +33,9 @@ class Audited:
         return list(wait_for(f"{count} lines of {action}", read, 30))
 
     def send_and_leave(self, method: str, path: str, body: str) -> None:
-        head = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {self.token}\r\nContent-Length: {len(body)}"
+        head = (
+            f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {self.token}\r\nContent-Length: {len(body)}"
+        )
         with socket.create_connection(("127.0.0.1", self.node.client_port)) as link:
             link.sendall(f"{head}\r\n\r\n{body}".encode())
             link.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
