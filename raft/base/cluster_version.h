@@ -27,7 +27,7 @@ enum class ClusterVersion : uint32_t {
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
   k7 = 7,  ///< a member's --compat in its commands, full and damaged disks, holds, interrupted rounds
   k8 = 8,  ///< runs that stay while they hold a round back, renewals that the leader answers, assumed saves
-  k9 = 9,  ///< revisions that jump after a restore
+  k9 = 9,  ///< gaps in the revisions, a marker that nobody can copy
 };
 
 inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k9;
@@ -84,7 +84,7 @@ inline constexpr ClusterVersion kEtcdHashes = ClusterVersion::k6;
 inline constexpr ClusterVersion kSnapshotFormats = ClusterVersion::k6;
 /// The engine compresses its blob files with LZ4. A build of an earlier release may lack that codec.
 inline constexpr ClusterVersion kCompressedBlobs = ClusterVersion::k8;
-/// The first leader after a restore or a recovery makes the revision jump.
+/// A transaction that writes cannot read a revision that a restore or a recovery has skipped.
 inline constexpr ClusterVersion kRevisionJumps = ClusterVersion::k9;
 
 // Users and quotas
