@@ -182,6 +182,13 @@ void WatchHub::state_replaced(const Keyspace& keyspace, const HeaderInfo& header
   state.published = keyspace.revision();
   state.resync_from = told + 1;
   state.generation = !state.generation;
+  // A member that joins a restored cluster takes watchers before it knows the gaps.
+  for (const mvcc::RevisionGap& gap : keyspace.gaps().all())
+    for (auto at = state.future.upper_bound(gap.before); at != state.future.end() && at->first < gap.after;
+         at = state.future.upper_bound(gap.before)) {
+      yield_point();
+      state.end_in_gap(*at->second.first(), gap, keyspace, header);
+    }
   state.wake_future(INT64_MIN, state.published);
   State::Walker(state, keyspace, header, now).begin({Walk::Kind::kResync});
 }

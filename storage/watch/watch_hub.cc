@@ -102,6 +102,11 @@ void WatchHub::State::wake_future(int64_t first, int64_t last) {
   }
 }
 
+void WatchHub::State::end_in_gap(Watcher& watcher, const mvcc::RevisionGap& gap, const Keyspace& keyspace, const HeaderInfo& header) {
+  // The header tells `rallypoint history` where the older changes end.
+  end_as_compacted(watcher, response_head(header, gap.before > keyspace.compacted() ? gap.before : 0), std::max(gap.after, keyspace.compacted()));
+}
+
 WatchHub::WatchHub(Settings settings, OutputMeter* meter) : state_(std::make_unique<State>(settings, meter)) {}
 WatchHub::~WatchHub() {
   state_->streams.for_each([&](Stream& stream) { close(stream.id); });
@@ -172,11 +177,7 @@ void WatchHub::State::create(Stream& stream, const WatchCreateRequest& request, 
   std::string response = response_head(header, keyspace.revision());
   mvcc::wire::append_bool(response, kCreated, true);
   send(watcher, Bytes(std::move(response)), now);
-  if (const mvcc::RevisionGap* gap = keyspace.gaps().find(request.start_revision())) {
-    // Its client may have seen changes that are lost. The header tells `rallypoint history` where older ones end.
-    return end_as_compacted(watcher, response_head(header, gap->before > keyspace.compacted() ? gap->before : 0),
-                            std::max(gap->after, keyspace.compacted()));
-  }
+  if (const mvcc::RevisionGap* gap = keyspace.gaps().find(request.start_revision())) return end_in_gap(watcher, *gap, keyspace, header);
   // "From now on" is also right on a stream that takes nothing at the moment: it falls behind with the first event.
   const bool from_now_on = request.start_revision() == 0 || (RALLY_SERVER_BUG(kFutureWatchHearsAll) && request.start_revision() > published);
   if (from_now_on && keyspace.revision() == published) set_synced(watcher);

@@ -68,6 +68,16 @@ class Store {
     keyspace = std::move(*opened);
   }
 
+  /// Opens the keyspace again behind a jump of its revision, as after the snapshot of a restored cluster.
+  int64_t jump() {
+    keyspace.reset();
+    storage::WriteBatch batch;
+    const int64_t after = mvcc::add_revision_jump(*engine, 0, batch)->after;
+    EXPECT_TRUE(engine->write(batch).is_ok());
+    keyspace = std::move(*mvcc::Keyspace::open(engine, {}, leases_));
+    return after;
+  }
+
   // ---- writes, told to the hub at once unless `held` ----
   void put(std::string key, std::string value) {
     etcdserverpb::PutRequest request;

@@ -330,6 +330,22 @@ TEST(WatchCatchUp, ASnapshotThatIsCompactedBeyondThemCancels) {
   EXPECT_THAT(store.told(), ElementsAre("1/0 canceled @0 compacted 5"));
 }
 
+TEST(WatchCatchUp, ASnapshotWithAGapCancelsThoseWhoWaitInIt) {
+  Store store;
+  store.watch(1, {.key = "a", .start = 3});
+  store.watch(2, {.key = "a", .start = 4});
+  store.watch(3, {.key = "a", .start = 50});
+  store.told();
+  store.held = true;
+  store.put("a", "1");
+  store.put("a", "2");
+  store.write();
+  const std::string after = std::to_string(store.jump());
+  store.hub.state_replaced(*store.keyspace, store.header, store.now);
+  EXPECT_THAT(store.told(), UnorderedElementsAre("1/0 @" + after + " a=2", "2/0 canceled @3 compacted " + after,
+                                                 "3/0 canceled @3 compacted " + after));
+}
+
 TEST(WatchCatchUp, ASnapshotThatBringsNothingNewChangesNothing) {
   Store store;
   store.watch(1, {.key = "a", .progress = true});
