@@ -16,6 +16,8 @@ constexpr Duration kRenewAtLeast = Duration::millis(500);
 constexpr Duration kSleepMax = Duration::seconds(1);
 /// A client that would not ask another member waits for so long at one that is not current, because the outage may be short.
 constexpr Duration kWaitWhileNotCurrent = Duration::seconds(5);
+/// A call leaves its queue when its member can get no write through, so that write must outlast the outage.
+constexpr Duration kLeaveTimeout = Duration::seconds(24 * 3600);
 
 }  // namespace
 
@@ -72,11 +74,12 @@ void QueueHandler::joined(const pb::TxnResponse& response) {
     revision_ = own.kvs(0).create_revision();
     other_value = own.kvs(0).value() != value_;
   }
-  if (other_value) return on_other_value();
-  if (response.responses_size() != (response.succeeded() ? 2 : 3)) return look();  // The queue is too long for a write.
+  const bool has_oldest = response.responses_size() == (response.succeeded() ? 2 : 3);  // A long queue is too much for a write.
   const pb::RangeResponse& oldest = response.responses().rbegin()->response_range();
-  if (oldest.kvs_size() == 0 || oldest.kvs(0).create_revision() == revision_) return on_first(response.header());
-  look();
+  const bool is_first = has_oldest && (oldest.kvs_size() == 0 || oldest.kvs(0).create_revision() == revision_);
+  may_lead_already_ = other_value && is_first;
+  if (other_value) return on_other_value();
+  is_first ? on_first(response.header()) : look();
 }
 
 void QueueHandler::look() {
@@ -140,10 +143,9 @@ void QueueHandler::on_not_current(ServiceState state) {
   const Failover client = failover_of(rpc_);
   if (client == Failover::kNone) return;
   const Status error = unexecuted_error(client, state.freshness, /*is_repeated=*/false);
-  // The key keeps the client's place, but somebody must answer for it. Our client does, and so does the next try of the Go client
-  // if even this member can serve it. Otherwise that try still keeps the place if it is applied before the delete.
-  const bool keeps_key = !lease_is_ours_ && (client == Failover::kOwn || state.freshness == Freshness::kBehind);
-  keeps_key ? fail(error) : give_up(error);
+  // The key keeps the client's place, but somebody must answer for it, and only our client does. The next try of the Go client
+  // may never come. It keeps the place if it is applied before the delete.
+  !lease_is_ours_ && client == Failover::kOwn ? fail(error) : give_up(error);
 }
 
 void QueueHandler::leave() {
@@ -155,15 +157,15 @@ void QueueHandler::leave() {
   if (lease_is_ours_) {
     pb::LeaseRevokeRequest revoke;
     revoke.set_id(lease_);
-    rpc_.submit(V3Write{as_member, V3WriteKind::kLeaseRevoke, Bytes(revoke.SerializeAsString()), {}, {}});
-  } else if (written_ != 0) {
+    rpc_.submit(V3Write{as_member, V3WriteKind::kLeaseRevoke, Bytes(revoke.SerializeAsString()), kLeaveTimeout, {}});
+  } else if (written_ != 0 && !may_lead_already_) {
     pb::TxnRequest txn;
     pb::Compare& unchanged = *txn.add_compare();
     unchanged.set_target(pb::Compare::MOD);
     unchanged.set_key(key_);
     unchanged.set_mod_revision(written_);
     txn.add_success()->mutable_request_delete_range()->set_key(key_);
-    rpc_.submit(V3Write{as_member, V3WriteKind::kTxn, Bytes(txn.SerializeAsString()), {}, {}});
+    rpc_.submit(V3Write{as_member, V3WriteKind::kTxn, Bytes(txn.SerializeAsString()), kLeaveTimeout, {}});
   }
 }
 

@@ -58,6 +58,7 @@ class QueueHandler : public StepsHandler {
   void leave();
 
   bool lease_is_ours_ = false;  // granted by this call, and known to nobody
+  bool may_lead_already_ = false;  // A leader that campaigns with a new value must not lose its key if this call fails.
   bool waiting_ = false;
   Duration sleep_;                    // until the next on_wake()
   std::optional<Duration> renew_in_;  // as of the start of that sleep; empty until a renewal is answered
