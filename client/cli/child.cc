@@ -8,6 +8,7 @@
 
 #include <algorithm>
 #include <array>
+#include <bit>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
@@ -96,6 +97,18 @@ std::vector<int> descendants(const std::vector<int>& skipped = {}) {
   return found;
 }
 
+/// Changes the name and the command line that ps and pkill see.
+void rename_process(std::string_view name) {
+  ::prctl(PR_SET_NAME, std::string(name).c_str());
+  std::ifstream stat("/proc/self/stat");
+  std::string skipped;
+  for (int field = 1; field < 48; ++field) stat >> skipped;  // proc(5): arg_start and arg_end follow.
+  uintptr_t start = 0, end = 0;
+  if (!(stat >> start >> end) || end - start <= name.size()) return;
+  char* const arguments = std::bit_cast<char*>(start);
+  std::fill(std::copy(name.begin(), name.end(), arguments), arguments + (end - start), '\0');
+}
+
 /// The guard runs this with all signals blocked, so it also outlives a hangup of the terminal.
 [[noreturn]] void run_guard(int owner, int reports, const Words& words, const Words& environment,
                             const sigset_t& owners_blocked_signals) {
@@ -105,8 +118,8 @@ std::vector<int> descendants(const std::vector<int>& skipped = {}) {
     ::prctl(PR_SET_PDEATHSIG, SIGKILL);  // The guard and its owner may be killed together.
     ::pthread_sigmask(SIG_SETMASK, &owners_blocked_signals, nullptr);
   });
-  // A SIGKILL for the owner's name or process group must miss the guard. The program stays in that group.
-  ::prctl(PR_SET_NAME, "lock-guard");
+  // A SIGKILL for the owner's name, command line or process group must miss the guard. The program stays in that group.
+  rename_process("lock-guard");
   ::setpgid(0, 0);
   write_number(reports, program);
 
