@@ -120,7 +120,7 @@ def test_the_server_accepts_every_option(values: str, binary: str, tmp_path: Pat
         name: f"{tmp_path}{value}" if value.startswith("/") else value.replace("$(POD_NAME)", "rp-rallypoint-0")
         for name, value in variables_of(render(values)).items()
     }
-    assert "RALLYPOINT_CORS" not in variables and variables["RALLYPOINT_AUTO_COMPACTION_RETENTION"] == "1h"
+    assert variables["RALLYPOINT_CORS"] == "none" and variables["RALLYPOINT_AUTO_COMPACTION_RETENTION"] == "1h"
     command = [binary, "--check-config", *pod_of(render(values))["containers"][0].get("args", [])]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "environment variable" not in done.stdout + done.stderr, done.stdout + done.stderr

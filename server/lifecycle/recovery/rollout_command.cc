@@ -19,6 +19,9 @@ struct RolloutPod {
   bool is_ready = false;
   bool is_outdated = false;
   bool is_stopping = false;
+  /// Kubernetes writes times in UTC with a fixed width, so they sort as texts.
+  std::string created_at;
+  std::string changed_at;  ///< The pod has been ready, or not, since this time.
 };
 
 /// Returns null if `object` has nothing at this JSON pointer.
@@ -29,17 +32,31 @@ boost::json::value json_at(const boost::json::value& object, std::string_view po
 }
 
 RolloutPod read_rollout_pod(std::string name, const boost::json::value& pod, const boost::json::value& set) {
-  const auto says_ready = [](const boost::json::value& condition) {
-    return json_at(condition, "/type") == "Ready" && json_at(condition, "/status") == "True";
+  const auto text_at = [](const boost::json::value& object, std::string_view pointer) {
+    const boost::json::value found = json_at(object, pointer);
+    return found.is_string() ? std::string(found.get_string()) : std::string();
   };
-  const boost::json::value conditions = json_at(pod, "/status/conditions");
+  boost::json::value readiness;
+  if (const boost::json::value conditions = json_at(pod, "/status/conditions"); conditions.is_array())
+    for (const boost::json::value& condition : conditions.get_array())
+      if (json_at(condition, "/type") == "Ready") readiness = condition;
   const bool is_stopping = !json_at(pod, "/metadata/deletionTimestamp").is_null();
   return {.name = std::move(name),
-          .is_ready = !is_stopping && conditions.is_array() &&
-                      std::ranges::any_of(conditions.get_array(), says_ready),
+          .is_ready = !is_stopping && json_at(readiness, "/status") == "True",
           .is_outdated = json_at(pod, "/metadata/labels/controller-revision-hash") !=
                          json_at(set, "/status/updateRevision"),
-          .is_stopping = is_stopping};
+          .is_stopping = is_stopping,
+          .created_at = text_at(pod, "/metadata/creationTimestamp"),
+          .changed_at = text_at(readiness, "/lastTransitionTime")};
+}
+
+/// A new pod that is not ready may show that the template is bad. It must not spread to a pod that has failed
+/// later, which may well come back by itself.
+bool has_failed_beside_new_pod(const RolloutPod& pod, const std::vector<RolloutPod>& pods) {
+  return std::ranges::any_of(pods, [&](const RolloutPod& other) {
+    return !other.is_outdated && !other.is_ready && !other.created_at.empty() &&
+           other.created_at < pod.changed_at;
+  });
 }
 
 class ChartRollout {
@@ -68,6 +85,7 @@ class ChartRollout {
     if (!has_found_outdated_) return true;
     for (const RolloutPod& pod : *pods) {
       if (!pod.is_outdated || pod.is_stopping || (pod.is_ready && !are_all_ready)) continue;
+      if (has_failed_beside_new_pod(pod, *pods)) continue;
       report("replacing " + pod.name);
       RALLY_RETURN_IF_ERROR(api_.call("DELETE", pods_path_ + pod.name).status());
       return false;

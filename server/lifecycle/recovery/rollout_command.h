@@ -5,7 +5,8 @@
 // get to a lower pod that the upgrade repairs. So the chart sets the strategy OnDelete, and this command
 // deletes the pods that have an old template:
 //
-//   1. A pod that is not ready is deleted at once, because it serves nobody.
+//   1. A pod that is not ready is deleted at once, because it serves nobody, unless it has failed beside a
+//      new pod that is not ready.
 //   2. A ready pod is deleted only while all pods are ready, the highest first.
 //
 // It keeps no state, so it simply exits after an error, and Kubernetes starts it again.

@@ -21,9 +21,7 @@ join: {{ join "," $peers }}
 allow-join: true
 wanted-size-file: /etc/rallypoint/cluster/size
 auto-compaction-retention: {{ include "rallypoint.text" .Values.autoCompactionRetention | trim | quote }}
-{{- with $origins }}
-cors: {{ join "," . | quote }}
-{{- end }}
+cors: {{ join "," $origins | default "none" | quote }}
 {{- if .Values.joinSecret.existingSecret }}
 join-secret-file: /etc/rallypoint/join/secret
 {{- else if eq $scheme "http" }}
