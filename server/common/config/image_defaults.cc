@@ -79,7 +79,7 @@ ImageOptions::ImageOptions(const std::vector<std::string>& environment, const Op
     if (entry.starts_with(std::string(kRefusalOfChart) + "=")) continue;
     const std::string known = is_in_image_ ? without_bitnamis_prefix(entry) : entry;
     has_bitnamis_settings_ = has_bitnamis_settings_ || known != entry;
-    // The first of two entries wins.
+    // It comes first, so that an empty variable of the other form does not hide it.
     environment_.insert(known == entry ? environment_.end() : environment_.begin(), known);
   }
   if (!is_in_image_) return;

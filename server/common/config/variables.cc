@@ -109,7 +109,8 @@ class VariableReader {
     const bool has_flag = !variables_.contains(option);
     if (has_flag && use_ == OptionUse::kCommand) return;
     if (!is_same_value(option, without_padding(present->second), without_padding(value)))
-      findings_.refused.set((has_flag ? "--" + option : variables_[option]) + " and " + name +
+      findings_.refused.set((has_flag ? "--" + option : variables_[option]) + " and " +
+                            (!has_flag && variables_[option] == name ? "its form ETCD_CFG_*" : name) +
                             " have different values; remove one of them");
   }
 

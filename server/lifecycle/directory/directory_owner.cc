@@ -51,15 +51,19 @@ bool is_touched_by_member(std::string_view name) {
          name.starts_with("etcd-wal");
 }
 
-/// The top of a volume often belongs to root, so the lock tells best who runs the member. But where the
-/// sticky bit is set, anybody may have made that file.
+/// The top of a volume often belongs to another user than the member, so the lock tells best who runs that.
+/// But where the sticky bit is set, anybody may have made that file, and any command of root may have left
+/// one.
 std::optional<struct stat> find_owner(const std::vector<std::string>& directories) {
+  const auto is_plain_file = [](const std::string& path, struct stat& found) {
+    return ::lstat(path.c_str(), &found) == 0 && S_ISREG(found.st_mode);
+  };
   for (const std::string& directory : directories) {
-    struct stat top{}, lock{};
+    struct stat top{}, lock{}, identity{};
     if (::stat(directory.c_str(), &top) != 0) continue;
-    const bool has_run = (top.st_mode & S_ISVTX) == 0 && ::lstat((directory + "/LOCK").c_str(), &lock) == 0 &&
-                         S_ISREG(lock.st_mode) && lock.st_nlink == 1 && lock.st_uid != 0;
-    return has_run ? lock : top;
+    if ((top.st_mode & S_ISVTX) != 0 || !is_plain_file(directory + "/LOCK", lock)) return top;
+    if (lock.st_uid != 0) return lock.st_nlink == 1 ? lock : top;
+    return is_plain_file(directory + "/" + kIdentityFile, identity) && identity.st_uid == 0 ? lock : top;
   }
   return std::nullopt;
 }
@@ -107,7 +111,9 @@ class HandOver {
       RALLY_RETURN_IF_ERROR(visit_directory(entry, ".", path, depth + 1, may_change));
     } else if (found.st_nlink > 1 && found.st_uid != user_) {
       // A snapshot links the engine's files, which are never written again.
-      return name.ends_with(".sst") || name.ends_with(".blob") ? Status::ok() : refuse_link(path);
+      return name.ends_with(".sst") || name.ends_with(".blob") || name.starts_with("OPTIONS-")
+                 ? Status::ok()
+                 : refuse_link(path);
     }
     if (!may_change || found.st_uid != 0) return Status::ok();
     return ::fchownat(entry, "", user_, group_, AT_EMPTY_PATH) == 0 ? Status::ok() : failure(path);
@@ -116,7 +122,8 @@ class HandOver {
   [[nodiscard]] Status refuse_link(const std::string& path) const {
     return Status::failed_precondition(
         path + " is a link in the directory of another user, and leads to nothing that this user " +
-        std::to_string(user_) + " owns, so root does not follow it. Remove it, or run as that user");
+        std::to_string(user_) +
+        " owns, so root does not follow it. Give its target to that user, or run as that user");
   }
 
   [[nodiscard]] Status failure(const std::string& path) const {

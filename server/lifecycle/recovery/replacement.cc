@@ -73,14 +73,15 @@ std::vector<InitialMember> former_voters(storage::FileSystem& fs, const std::str
   return voters;
 }
 
-/// The first member of a cluster that has grown names no peers, and must not become a cluster of its own.
-Status take_former_configuration(Options& options, storage::FileSystem& fs) {
+/// The usual options list the members of an earlier day, and in a cluster that has changed, each lists
+/// others.
+Status take_former_configuration(Options& options, storage::FileSystem& fs, Founders founders) {
   const pb::Identity file = read_identity_or_empty(fs, options.data_dir);
   if (is_members(file) && options.name != Options().name &&
       option_text::trim(options.name) != option_text::trim(file.name()))
     return Status::failed_precondition(options.data_dir + " belongs to the member " + file.name() +
                                        ", not to " + options.name + "; give that member's options");
-  if (options.initial_cluster.size() > 1) return Status::ok();
+  if (founders == Founders::kListed) return Status::ok();
   if (std::vector<InitialMember> voters = former_voters(fs, options.data_dir, file); voters.size() > 1)
     options.initial_cluster = std::move(voters);
   return Status::ok();
@@ -117,14 +118,15 @@ Result<std::string> move_replacement_up(const Options& options, storage::FileSys
 
 }  // namespace
 
-Result<Replaced> replace_data(Options options, storage::FileSystem& fs, const std::string& snapshot) {
+Result<Replaced> replace_data(Options options, storage::FileSystem& fs, const std::string& snapshot,
+                              Founders founders) {
   const std::string dir = options.data_dir, draft = replacement_in(dir) + ".part";
   RALLY_RETURN_IF_ERROR(check_has_member(fs, dir));
   const auto lock = DirectoryLock::acquire(dir, "stop all members first");
   if (!lock.is_ok()) return lock.status();
   RALLY_RETURN_IF_ERROR(finish_replacement(options, fs));
   RALLY_RETURN_IF_ERROR(check_can_be_replaced(fs, dir));
-  RALLY_RETURN_IF_ERROR(take_former_configuration(options, fs));
+  RALLY_RETURN_IF_ERROR(take_former_configuration(options, fs, founders));
 
   Options of_draft = options;
   of_draft.data_dir = draft;

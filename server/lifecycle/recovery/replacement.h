@@ -7,6 +7,7 @@
 // All functions block.
 #pragma once
 
+#include <cstdint>
 #include <string>
 
 #include "raft/base/status.h"
@@ -21,10 +22,15 @@ struct Replaced {
   std::string former_data;  ///< the folder that has it now
 };
 
-/// If `options` name no peers, the voting members of the former data become the founders.
+enum class Founders : uint8_t {
+  kListed,        ///< They are those of --initial-cluster.
+  kFormerVoters,  ///< They are the voting members of the former data, if that names several.
+};
+
 /// FailedPrecondition: the directory has no member, has another one than `options` name, or is in use.
 /// It also fails like restore_snapshot().
-Result<Replaced> replace_data(Options options, storage::FileSystem& fs, const std::string& snapshot);
+Result<Replaced> replace_data(Options options, storage::FileSystem& fs, const std::string& snapshot,
+                              Founders founders);
 
 /// True if a crash has interrupted replace_data() after its decision.
 bool has_unfinished_replacement(storage::FileSystem& fs, const std::string& data_dir);

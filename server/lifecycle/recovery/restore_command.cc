@@ -187,8 +187,9 @@ void print_restored(const Options& options, const std::string& file, const Resto
   print_summary(restored);
 }
 
-int replace_data_and_report(const Options& options, storage::FileSystem& fs, const std::string& file) {
-  const Result<Replaced> replaced = replace_data(options, fs, file);
+int replace_data_and_report(const Options& options, storage::FileSystem& fs, const std::string& file,
+                            Founders founders) {
+  const Result<Replaced> replaced = replace_data(options, fs, file, founders);
   if (!replaced.is_ok()) return report_failed_restore(fs, file, replaced.status());
   print_restored(options, file, replaced->restored);
   std::printf(
@@ -208,7 +209,7 @@ int replace_marker_and_report(const Options& options, storage::FileSystem& fs, c
   return 0;
 }
 
-int restore_and_report(const Options& options, const std::string& file, bool replaces,
+int restore_and_report(const Options& options, const std::string& file, std::optional<Founders> replacement,
                        bool writes_member_folder) {
   close_early_listeners();
   raise_descriptor_limit();
@@ -216,7 +217,7 @@ int restore_and_report(const Options& options, const std::string& file, bool rep
   if (options.group_access) grant_group_access();
   if (const Status owner = act_as_owner_of(directories_of_etcd(options), RootRights::kAll); !owner.is_ok())
     return report_failed_restore(file_system, file, owner);
-  if (replaces) return replace_data_and_report(options, file_system, file);
+  if (replacement) return replace_data_and_report(options, file_system, file, *replacement);
   if (has_unfinished_replacement(file_system, options.data_dir))
     return report_failed_restore(file_system, file,
                                  Status::failed_precondition("a restore with --replace was interrupted in " +
@@ -281,7 +282,10 @@ std::optional<int> run_restore_command(const std::vector<std::string>& arguments
   for (const std::string& name : given.ignored)
     std::fprintf(stderr, "note: --%s has no effect here\n", name.c_str());
   if (*bump != 0) parsed.options->restore_bump_revision = *bump;
-  return restore_and_report(*parsed.options, given.words[2], *replaces,
+  const Founders founders =
+      given.names.contains("initial-cluster") ? Founders::kListed : Founders::kFormerVoters;
+  return restore_and_report(*parsed.options, given.words[2],
+                            *replaces ? std::optional(founders) : std::nullopt,
                             is_etcdutl && parsed.options->compat > Compat::k0_3);
 }
 

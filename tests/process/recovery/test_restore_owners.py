@@ -76,6 +76,15 @@ def test_a_start_and_commands_of_root_leave_only_files_of_the_owner(node: Node) 
 
 
 @needs_root
+def test_a_member_that_root_has_run_stays_roots(node: Node) -> None:
+    node.start().wait_healthy(60).kill()
+    os.chown(node.data_dir, USER, GROUP)
+    (node.data_dir / "wal").symlink_to((node.data_dir / "wal").rename(node.cluster.base / "other-disk"))
+    node.start().wait_healthy(60)
+    assert (node.data_dir / "identity").stat().st_uid == 0
+
+
+@needs_root
 def test_a_directory_of_root_is_explained(node: Node) -> None:
     node.data_dir.rmdir()
     advice = restore(node)[1].splitlines()[-1].partition("USER: ")[2]

@@ -80,6 +80,20 @@ def test_members_whose_options_name_no_peers_stay_one_cluster(make_cluster: Make
     assert_one_cluster(nodes, "saved")
 
 
+def test_members_whose_lists_are_of_different_days_stay_one_cluster(make_cluster: MakeCluster) -> None:
+    nodes = make_cluster(3).nodes
+    backup = save(nodes[0], "saved")
+    for node in nodes:
+        node.kill()
+    for count, node in enumerate(nodes, 1):
+        founders = ",".join(f"{other.name}={other.peer_url}" for other in nodes[:count])
+        file = node.cluster.base / f"{node.name}.yaml"
+        file.write_text(f"name: {node.name}\ndata-dir: {node.data_dir}\ninitial-cluster: {founders}\n")
+        assert replace(node, backup, f"--config-file={file}")[0] == 0
+        node.start([*own_options(node), f"--initial-cluster={founders}"])
+    assert_one_cluster(nodes, "saved")
+
+
 @pytest.mark.slow
 def test_a_crash_leaves_the_former_data_or_the_backup(stopped: tuple[Node, str]) -> None:
     if not shutil.which("strace") or subprocess.run(["strace", "-qo/dev/null", "true"], check=False).returncode != 0:
