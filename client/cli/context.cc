@@ -72,7 +72,7 @@ constexpr std::pair<Reason, std::string_view> kRemedies[] = {
      "The quota is full, or the disks that `rallypoint status` names. "
      "Delete unneeded keys, then run `rallypoint compact <revision>`. The alarm clears itself; "
      "see docs/operations/full-disk.md."},
-    {Reason::kCompacted, "The history of that revision was discarded. Use a newer revision."},
+    {Reason::kCompacted, "A compaction has discarded that revision, or a restore has skipped it. `rallypoint history KEY` shows what is left."},
     {Reason::kFutureRevision, "`rallypoint get anything -w json` shows the current revision."},
     {Reason::kLeaseNotFound, "The lease has expired or was revoked. `rallypoint lease list` shows the leases."},
     {Reason::kMemberNotFound, "`rallypoint member list` shows the names and ids."},

@@ -68,7 +68,7 @@ class Watch {
       const std::string reason = response.compact_revision() != 0 ? "etcdserver: mvcc: required revision has been compacted"
                                  : response.cancel_reason().empty() ? "etcdserver: mvcc: required revision is a future revision" : response.cancel_reason();
       c_.err << "watch was canceled (" << reason << ")\n";
-      if (response.compact_revision() != 0) c_.err << "History begins at revision " << response.compact_revision() << ": --rev=" << response.compact_revision() << '\n';
+      if (response.compact_revision() != 0) c_.err << "Changes may be missing, so read the keys anew. A watch can begin at --rev=" << response.compact_revision() << '\n';
     } else if (response.events().empty()) {
       c_.out << "progress notify: " << response.header().revision() << '\n';
     }

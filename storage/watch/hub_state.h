@@ -278,7 +278,7 @@ struct WatchHub::State {
   /// Those who wait for revisions up to `last`: the ones that begin with `first` are synced, later ones have to look back.
   void wake_future(int64_t first, int64_t last);
   /// Frees a watcher that starts in `gap`, because its client may have seen changes that are lost.
-  void end_in_gap(Watcher& watcher, const mvcc::RevisionGap& gap, const Keyspace& keyspace, const HeaderInfo& header);
+  void end_in_gap(Watcher& watcher, const mvcc::RevisionGap& gap, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header);
 
   // watch_hub.cc
   void create(Stream& stream, const etcdserverpb::WatchCreateRequest& request, const mvcc::Keyspace& keyspace, const mvcc::HeaderInfo& header, Instant now);

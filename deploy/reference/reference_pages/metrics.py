@@ -25,7 +25,7 @@ For example, those of backups need `--backup-dir`, and those of certificates nee
   before an `x` becomes `\\x5c`, so different names keep different series.
 - `etcd_server_request_duration_seconds` covers the v3 requests about keys, users and alarms, and the grants and
   revocations of leases. In `etcd_server_apply_duration_seconds`, all changes of users and roles have the `op` `Auth`.
-- `/debug/vars` has `raft.status` and `file_descriptor_limit`, and needs the same login as `/metrics`."""
+- `/debug/vars` has `raft.status` and `file_descriptor_limit`, and needs a login if the cluster has users."""
 GROUP_INTRODUCTIONS = {
     "Jobs": """\
 All members export the same values about jobs, so combine them with `max`, never with `sum`:

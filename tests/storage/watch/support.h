@@ -74,7 +74,8 @@ class Store {
     storage::WriteBatch batch;
     const int64_t after = mvcc::add_revision_jump(*engine, 0, batch)->after;
     EXPECT_TRUE(engine->write(batch).is_ok());
-    keyspace = std::move(*mvcc::Keyspace::open(engine, {}, leases_));
+    auto opened = mvcc::Keyspace::open(engine, {}, leases_);
+    keyspace = std::move(*opened);
     return after;
   }
 
