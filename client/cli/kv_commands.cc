@@ -32,7 +32,7 @@ Run declare_put(CLI::App& app) {
     if (c.arguments.size() == 1 && !options->ignore_value) {
       auto value = read_to_end(c.in, kRequestInputBytesMax, "the value on the standard input");
       if (c.in.bad()) return {kExitIo, value.status().message(), {}};
-      if (!value.is_ok()) return {kExitInvalidInput, value.status().message(), "No member takes so much. Store the file elsewhere, and put its path."};
+      if (!value.is_ok()) return {kExitError, value.status().message(), "No member takes so much. Store the file elsewhere, and put its path."};
       c.arguments.push_back(std::move(*value));
     }
     auto request = put_request(*options, c.arguments);

@@ -50,12 +50,6 @@ def address_of(make_proxy: Callable[..., Proxy]) -> Callable[[Node], str]:
     return lambda member: make_proxy(member).url if FILES else member.client_url
 
 
-@pytest.fixture
-def member(make_cluster: Callable[..., Cluster]) -> Node:
-    """A new cluster of one member, which refuses other origins as the packages do."""
-    return make_cluster(1).nodes[0]
-
-
 @pytest.fixture(scope="session")
 def scene(binary: str) -> Iterator[Scene]:
     """Tests share it, so they must not change it."""

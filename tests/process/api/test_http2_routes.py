@@ -110,7 +110,7 @@ def test_logins_and_the_audit_log_hold(make_cluster: Any, tmp_path: pathlib.Path
     # A login belongs to its request, because a proxy sends those of many users on one connection.
     for headers in (login, {}, {"Authorization": basic("root", "wrong")}, login, {**login, **HOSTILE}):
         for method, path, body in (
-            ("GET", "/metrics", b""),
+            ("GET", "/debug/vars", b""),
             ("GET", "/v2/auth/users", b""),
             ("POST", "/v3/kv/put", PUT),
         ):

@@ -76,6 +76,7 @@ def test_all_processes_of_the_command_end_with_a_killed_lock(cli: Cli, victim: s
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as holder:
         guard = int(holder.stdout.readline())
         wait_for("its own name", lambda: Path(f"/proc/{guard}/cmdline").read_text().rstrip("\0") == "lock-guard", 20)
+        holder.signals_sent.add(signal.SIGKILL)
         os.kill({"lock": holder.pid, "group": -holder.pid, "guard": guard}[victim], signal.SIGKILL)
         holder.communicate(timeout=30)  # The pipe stays open as long as any of the processes lives.
     assert holder.returncode == (137 if victim == "guard" else -9)

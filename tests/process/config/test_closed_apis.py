@@ -39,7 +39,7 @@ def test_series_that_name_no_job_or_key_need_no_login(make_cluster: MakeCluster,
     node, login = cluster.nodes[0], basic("root", "root-password")
     Cli(cluster.binary, node.client_url).ok("--user=root:root-password", "quota", "set", "/canary/", "--keys=10")
     Grpc(node.client_port, login).call("KV/Put", {"key": encode("/canary/k")})
-    Grpc(node.client_port, login).call("Jobs/Submit", {"id": "canary"})
+    Grpc(node.client_port, login).call("Jobs/Submit", {"job": "canary"})
     for name in (b'prefix="/canary/"', b'rallypoint_jobs{state="queued"} 1'):
         wait_for("the series", lambda name=name: name in Http(port, login).request("GET", "/metrics").body, 10)
     pages = Http(port).request("GET", "/metrics"), Http2Client(port).ask("GET", "/metrics"), node.get("/metrics")

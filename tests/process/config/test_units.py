@@ -25,7 +25,7 @@ def test_a_member_serves_its_limits_in_place_of_larger_ones(make_cluster: MakeCl
     cli = Cli(binary, node.client_url, ETCDCTL_COMMAND_TIMEOUT="1m")
     assert cli("put", "k", stdin="x" * (2 << 20))[0] == 0
     code, _, error = cli("put", "k", stdin="x" * (33 << 20))
-    assert code == 1 and "32MiB at most" in error
+    assert code == 1 and "larger than 32MiB" in error
     wait_for_newest_version(node)
     assert "probably meant 8MB or 8GB" in cli("quota", "set", "/a/", "--bytes=8")[2]
 

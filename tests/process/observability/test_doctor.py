@@ -286,7 +286,7 @@ def test_the_bundle_has_every_member_and_no_keys_values_or_secrets(make_cluster:
     key, bundle = tmp_path / "canary.key", tmp_path / "bundle.txt"
     key.write_text("canary" * 8)
     options = [f"--auth-token=jwt,sign-method=HS256,priv-key={key}", "--bcrypt-cost=4", "--discovery-password=canary"]
-    cluster = make_cluster(2, *options, environment={"ETCD_AUTH_TOKEN": "canary", "RALLYPOINT_PASSWORD": "canary"})
+    cluster = make_cluster(2, *options, environment={"ETCD_DISCOVERY_USER": "canary", "RALLYPOINT_PASSWORD": "canary"})
     node, cli = cluster.nodes[0], client(cluster.nodes[0])
     node.put("/canary", "canary")
     root = Http(node.client_port).enable_auth()

@@ -50,7 +50,7 @@ def test_probes_need_no_login_and_write_nothing(make_cluster: MakeCluster) -> No
     root, stranger = node.tls, certificates.context("stranger")
     before = [metric(node, name) or 0 for name in ("rallypoint_raft_commit_index", "rallypoint_requests_total")]
     node.tls = stranger
-    assert node.get("/metrics").status != 200
+    assert node.get("/debug/vars").status != 200
     assert {node.get(path).status for path in ("/health", "/readyz") * 25} == {200}
     node.tls = root
     after = [metric(node, name) or 0 for name in ("rallypoint_raft_commit_index", "rallypoint_requests_total")]

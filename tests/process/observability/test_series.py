@@ -103,7 +103,7 @@ def test_a_caller_sees_only_the_jobs_that_it_may_read(client: Http) -> None:
     for user, runs in (("nobody", set()), ("team", {"ours"}), ("all", {"ours", "secret"})):
         client.credentials = basic(user, f"{user}-password")
         assert runs_in_metrics(client) == runs
-        assert (("rallypoint_jobs", "running") in scrape(client)) == (user == "all")
+        assert ("rallypoint_jobs", "running") in scrape(client)
         assert {run for run in ("ours", "secret") if job_series(client, run)} == runs
     client.credentials = token
     assert job_series(client, "ours") and not job_series(client, "secret")

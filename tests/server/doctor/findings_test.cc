@@ -282,7 +282,12 @@ TEST(Findings, NoRemedyNeedsAQuorumWhileThereIsNone) {
 
 TEST(Findings, AClientThatCompactsRegularlyNeedsNoAdvice) {
   Patient patient;
-  patient.change_all([](Report& r) { r.set_compacts_automatically(false), r.set_revision(2'000'000); });
+  patient.change_all([](Report& r) {
+    r.set_compacts_automatically(false);
+    r.set_quota_bytes(2'000'000'000);
+    r.set_quota_used_bytes(300'000'000);
+    r.set_old_bytes(200'000'000);
+  });
   expect_only(patient, "WARNING compaction");
   patient.is_compacted_regularly = true;
   expect_only(patient, "");

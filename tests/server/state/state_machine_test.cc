@@ -71,7 +71,7 @@ TEST(StateMachine, AMalformedEntryIsDataLoss) {
   const raft::Entry cut{Term(1), Index(1), raft::EntryKind::kCommand, Bytes(std::string("\x01short"))};
   EXPECT_EQ(machine->apply(cut, effects).code(), Code::kDataLoss);
   std::string foreign = entry_at(1, {}).payload.to_string();
-  foreign[0] = 9;
+  foreign[0] = static_cast<char>(kClusterVersionsMax);
   EXPECT_EQ(machine->apply({Term(1), Index(1), raft::EntryKind::kCommand, Bytes(std::move(foreign))}, effects).code(), Code::kDataLoss);
 }
 
