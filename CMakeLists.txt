@@ -127,7 +127,7 @@ add_custom_target(generated_headers)
 # The compiler needs up to 20 s for the headers of one source, so RALLY_UNITY compiles a library in a few large batches.
 # Therefore the private names of a library must differ, also from those in its other files.
 # This code is on no hot path, and its batches are compiled with ${quick}.
-set(RALLY_COLD_SOURCES "^(client/cli|server/(common/config|clients/console|doctor|lifecycle/(directory|founding|migration|passwords|recovery|startup)))/"
+set(RALLY_COLD_SOURCES "^(client/cli|server/(common/config|clients/console|doctor|lifecycle/(directory|founding|migration|passwords|recovery|rollout|startup)))/"
   "^server/[a-z]+/(api/(status_pages|v2_auth_forms|v2_members|v2_stats)|backups/[a-z_]+|system/(cores|mounts|private_files|systemd))[.]cc$"
   "^server/common/tls/(certificate_checks|certificate_directory|certs_command|issuer|member_tls|revocation_watcher)[.]cc$"
   "/(cluster_info|doctor|health|inspect|messages|quota|reflection|series|tokens)[.]pb[.]cc$")

@@ -15,7 +15,7 @@ a pod below the highest one is missing or not ready.
 {{- end -}}
 {{- end -}}
 
-{{/* A Job that replaces the pods in a safe order (server/lifecycle/recovery/rollout_command.h), and its rights. */}}
+{{/* A Job that replaces the pods in a safe order (server/lifecycle/rollout/rollout_command.h), and its rights. */}}
 {{- define "rallypoint.rollout" -}}
 {{- $set := include "rallypoint.name" . -}}
 {{- $name := printf "%s-rollout" $set -}}

@@ -1,4 +1,4 @@
-#include "server/lifecycle/recovery/rollout_command.h"
+#include "server/lifecycle/rollout/rollout_command.h"
 
 #include <algorithm>
 #include <chrono>
@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "server/clients/rpc/early_listen.h"
-#include "server/lifecycle/recovery/kubernetes_api.h"
+#include "server/lifecycle/rollout/kubernetes_api.h"
 
 namespace rallypoint::server {
 namespace {

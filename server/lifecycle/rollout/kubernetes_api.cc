@@ -1,4 +1,4 @@
-#include "server/lifecycle/recovery/kubernetes_api.h"
+#include "server/lifecycle/rollout/kubernetes_api.h"
 
 #include <boost/asio/read.hpp>
 #include <boost/asio/write.hpp>
