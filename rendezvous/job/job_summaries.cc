@@ -173,7 +173,7 @@ class LaterPagesScan final : public SummaryScan {
   [[nodiscard]] size_t rows() const override { return sorted_.size(); }
   [[nodiscard]] PageSelection page_after(const Position& after, uint32_t limit, bool reverse) const {
     PageSelection page(after, limit, reverse);
-    const auto offer = [&](auto it, auto end) {
+    const auto offer = [&](auto it, const auto& end) {
       for (uint32_t i = 0; i <= page_rows(limit) && it != end; ++i, ++it) page.offer(it->first, it->second);
     };
     if (reverse)

@@ -92,7 +92,7 @@ class SharedTree {
 
   static const Key& key_of(const Entry& entry) {
     if constexpr (std::is_same_v<Key, Entry>)
-      return entry;
+      return entry;  // NOLINT(bugprone-return-const-ref-from-parameter): The caller keeps the entry.
     else
       return entry.first;
   }

@@ -1,5 +1,7 @@
 #include "server/common/config/doubtful_texts.h"
 
+#include <format>
+
 #include "raft/base/option_text.h"
 #include "raft/base/typed_text.h"
 #include "server/common/config/file_options.h"
@@ -17,7 +19,7 @@ std::string doubt_about_option(const std::string& name, std::string_view value) 
     paths.emplace_back(name == "data-dir" ? value : option_text::trim(value));
   for (const std::string& path : paths)
     if (const std::string doubt = doubt_about_path(path); !doubt.empty())
-      return "--" + name + ": \"" + path + "\" " + doubt;
+      return std::format("--{}: \"{}\" {}", name, path, doubt);
   // Other values are not repeated, because tokens are among them.
   const std::string doubt = doubt_about_text(value);
   return doubt.empty() ? "" : "--" + name + " " + doubt;

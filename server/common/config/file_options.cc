@@ -35,8 +35,8 @@ Result<OptionValues> values_of_settings(const std::vector<ConfigSetting>& settin
   for (const ConfigSetting& setting : settings) {
     const std::string& name = setting.option;
     const auto refuse = [&](const std::string& why) {
-      return Status::invalid_argument((setting.line == 0 ? "" : std::format("line {}: ", setting.line)) +
-                                      name + why);
+      return Status::invalid_argument(
+          setting.line == 0 ? name + why : std::format("line {}: {}{}", setting.line, name, why));
     };
     const OptionRow* row = find_option(name);
     if (row == nullptr) {

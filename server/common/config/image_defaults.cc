@@ -3,6 +3,7 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <format>
 
 #include "raft/base/option_text.h"
 #include "server/common/config/file_options.h"
@@ -105,7 +106,7 @@ ImageOptions::ImageOptions(const std::vector<std::string>& environment, const Op
     for (const std::string prefix : {"ETCD_", "RALLYPOINT_"}) {
       const std::string text = value_of_variable(environment_, prefix + variable);
       if (!text.empty()) beside_file_[option] = text;
-      std::erase(environment_, prefix + variable + "=" + text);
+      std::erase(environment_, std::format("{}{}={}", prefix, variable, text));
     }
 }
 

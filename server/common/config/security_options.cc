@@ -1,6 +1,7 @@
 #include "server/common/config/security_options.h"
 
 #include <algorithm>
+#include <format>
 
 #include "raft/base/option_text.h"
 #include "raft/base/url_text.h"
@@ -57,8 +58,10 @@ void check_url_schemes(const OptionReading& reading, const std::string& option, 
   for (const Url& url : urls) {
     const std::string subject = "--" + option + ": " + url.to_string();
     if (url.is_tls() && !tls.has_certificate())
-      reading.mistake.set(subject + " needs a TLS certificate; set " + dashes + "cert-file and " + dashes +
-                          "key-file ('rallypoint certs create' makes them), or " + dashes + "auto-tls");
+      reading.mistake.set(
+          std::format("{0} needs a TLS certificate; set {1}cert-file and {1}key-file ('rallypoint certs "
+                      "create' makes them), or {1}auto-tls",
+                      subject, dashes));
     if (!url.is_tls() && tls.is_configured())
       reading.warnings.push_back(subject + " accepts connections without TLS and without a certificate");
   }

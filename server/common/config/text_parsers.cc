@@ -1,5 +1,6 @@
 // The parsers of option_parsers.h for texts and addresses.
 #include <algorithm>
+#include <format>
 #include <utility>
 
 #include "raft/base/quantity.h"
@@ -53,7 +54,9 @@ void peer_urls(const GivenOption& given, std::vector<Url>& out) {
 void tcpstore_urls(const GivenOption& given, std::vector<TcpStoreUrl>& out) {
   const std::string example = "; write e.g. --listen-tcpstore-urls=my-run=tcp://127.0.0.1:29500";
   for (const std::string& part : option_text::split_list(given.text)) {
-    const auto wrong = [&](const std::string& why) { given.fail("\"" + part + "\" " + why + example); };
+    const auto wrong = [&](const std::string& why) {
+      given.fail(std::format("\"{}\" {}{}", part, why, example));
+    };
     const size_t equals = part.find('='), scheme_end = part.find("://");
     if (equals == std::string::npos || equals == 0 || scheme_end == std::string::npos || scheme_end < equals)
       return wrong("is not run=tcp://host:port");
@@ -90,7 +93,8 @@ void members(const GivenOption& given, std::vector<InitialMember>& out) {
       "; write e.g. --initial-cluster=n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380";
   for (const std::string& part : option_text::split_list(given.text)) {
     const size_t equals = part.find('=');
-    if (equals == std::string::npos) return given.fail("\"" + part + "\" is not name=URL" + example);
+    if (equals == std::string::npos)
+      return given.fail(std::format("\"{}\" is not name=URL{}", part, example));
     auto url = Url::parse(std::string_view(part).substr(equals + 1));
     if (!url.is_ok()) return given.fail("member " + part.substr(0, equals) + ": " + url.status().message());
     std::string name = part.substr(0, equals);

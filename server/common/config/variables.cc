@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <cctype>
+#include <format>
 #include <functional>
 #include <optional>
 
@@ -212,7 +213,7 @@ void read_root_password(const std::vector<std::string>& environment, Options& op
         environment, [&](const std::string& any) { return any.starts_with(name + "="); });
     if (entry == environment.end()) continue;
     const auto warn = [&](const std::string& text) {
-      findings.warnings.push_back("the environment variable " + name + " " + text);
+      findings.warnings.push_back(std::format("the environment variable {} {}", name, text));
     };
     std::string password = entry->substr(name.size() + 1);
     password.erase(password.find_last_not_of("\r\n") + 1);  // Env files and Kubernetes Secrets leave these.

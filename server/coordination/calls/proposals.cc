@@ -78,9 +78,11 @@ void Proposals::release_queued(Instant now) {
 
 Proposals::Waiter Proposals::end(const Write& write) {
   if (write.kind != Kind::kInternal) durations_.add(now_ - write.added);
-  if (write.traits.priority == WritePriority::kUrgent &&
-      (urgent_costs_[write.call.account] -= write.cost) == 0)
-    urgent_costs_.erase(write.call.account);
+  if (write.traits.priority == WritePriority::kUrgent) {
+    auto& cost = urgent_costs_[write.call.account];
+    cost -= write.cost;
+    if (cost == 0) urgent_costs_.erase(write.call.account);
+  }
   return {write.call, write.kind, write.traits.is_retried};
 }
 

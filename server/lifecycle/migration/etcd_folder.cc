@@ -77,11 +77,12 @@ Status check_no_etcd_data_nearby(const Options& options, storage::FileSystem& fs
     Result<std::vector<std::string>> names = fs.list(folder);
     if (!names.is_ok()) continue;
     std::ranges::sort(*names);
-    for (const std::string& name : *names)
-      if (const std::string other = std::filesystem::path(folder) / name; is_known_to_exist(
-              fs,
-              other + (storage::is_etcd_marker(fs, other + "/member") ? kKeptEtcdFolder : "/member/snap/db")))
+    for (const std::string& name : *names) {
+      const std::string other = std::filesystem::path(folder) / name;
+      const bool is_imported = storage::is_etcd_marker(fs, other + "/member");
+      if (is_known_to_exist(fs, other + (is_imported ? kKeptEtcdFolder : "/member/snap/db")))
         return wrong_data_dir(options.data_dir, other);
+    }
   }
   return Status::ok();
 }

@@ -64,7 +64,7 @@ Status put_in_place(storage::FileSystem& fs, const std::string& draft, const std
   if (is_known_to_exist(fs, target)) {
     RALLY_RETURN_IF_ERROR(fs.rename(draft, former));
     RALLY_RETURN_IF_ERROR(fs.sync_directory(directory));
-    const Status exchanged = fs.exchange(former, target);
+    Status exchanged = fs.exchange(former, target);
     if (exchanged.is_ok()) return fs.sync_directory(directory);
     RALLY_RETURN_IF_ERROR(fs.rename(former, draft));
     if (exchanged.code() != Code::kUnimplemented) return exchanged;

@@ -318,6 +318,7 @@ TEST_F(NodeFairness, OnlyLargeGetsOfTheWorkerStoreWaitForAFullPool) {
     return call(rendezvous::Kind::kStoreCall, request);
   };
   std::vector<Charge> unread;
+  unread.reserve(5);
   for (int i = 0; i < 5; ++i) unread.emplace_back(node.accounts[1000 + i], Pool::kAnswers, kTotalBytes);
   const uint64_t large = set_and_get("large", 100'000);
   wait_for(set_and_get("small", 100));

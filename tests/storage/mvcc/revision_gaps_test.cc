@@ -9,7 +9,7 @@ namespace rallypoint::mvcc {
 namespace {
 
 constexpr int64_t kSecondUs = 1'000'000;
-constexpr int64_t kYearUs = 365 * 86'400 * kSecondUs;
+constexpr int64_t kYearUs = kSecondUs * 86'400 * 365;
 constexpr int64_t kIn2027Us = 1'800'000'000 * kSecondUs;
 
 TEST(RevisionJump, ASecondRestoreGetsBeyondAMillionWritesASecondWhateverTheClockShows) {

@@ -93,8 +93,8 @@ TEST(ReturningCalls, InAnOutageTheTriesWithoutADeadlineLastAsLongAsTheirPatience
 
 TEST(ReturningCalls, ABurstOfEqualCallsCountsOnce) {
   ReturningCalls calls;
-  std::vector<Try> burst;
-  for (int i = 0; i < 50; ++i) burst.push_back(calls.on_arrival(read_without_deadline(kFirstTry), kFirstTry));
+  std::vector<Try> burst(50);
+  for (Try& one : burst) one = calls.on_arrival(read_without_deadline(kFirstTry), kFirstTry);
   const Instant later = kFirstTry + ReturningCalls::kShortestHold;
   for (const Try& call : burst) calls.on_refusal(call, later);
   EXPECT_EQ(calls.on_arrival(read_without_deadline(later), later).refusals, 1U);

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <format>
 #include <fstream>
 #include <iterator>
 #include <set>
@@ -29,6 +30,7 @@ struct Trial {
   std::string beside;  ///< other options as name=value, separated by spaces
 };
 
+// NOLINTBEGIN(bugprone-throwing-static-initialization): A test may end if it has no memory.
 const std::string kClientTls = "listen-client-urls=https://127.0.0.1:1 cert-file=/c key-file=/k";
 const std::string kPeerTls = "listen-peer-urls=https://127.0.0.1:2 peer-cert-file=/c peer-key-file=/k";
 const Trial kTrials[] = {
@@ -97,6 +99,7 @@ const Trial kTrials[] = {
      "true|false"},
     {"proxy", "on|readonly"},
 };
+// NOLINTEND(bugprone-throwing-static-initialization)
 
 Texts split(const std::string& text, char separator) {
   Texts parts;
@@ -139,11 +142,13 @@ std::set<std::string> facts_of(const ParsedOptions& parsed) {
             replaced(replaced(parsed.error, "rallypoint:", ""), "\nTry --help.\n", "")};
   const Options& options = *parsed.options;
   // clang-format off
+// NOLINTBEGIN(bugprone-macro-parentheses): The arguments are names of fields.
 #define F(field) #field "=" + show(options.field)
 #define TLS(side) F(side.settings.cert_file), F(side.settings.key_file), F(side.settings.ca_file), \
     F(side.settings.crl_file), F(side.settings.allowed_common_names), F(side.settings.allowed_hosts), \
     F(side.settings.version_min), F(side.settings.version_max), F(side.settings.cipher_suites), \
     F(side.is_automatic), F(side.client_cert_auth)
+// NOLINTEND(bugprone-macro-parentheses)
   std::set<std::string> facts = {
       F(name), F(data_dir), F(group_access), F(listen_client_urls), F(listen_client_http_urls),
       F(advertise_client_urls), F(listen_peer_urls), F(initial_advertise_peer_urls), F(initial_cluster),
@@ -185,7 +190,7 @@ std::string outcome(const std::string& source, const Texts& settings, const std:
     const std::string name = setting.substr(0, setting.find('=')), value = setting.substr(name.size() + 1);
     if (source == "flag") flags.push_back("--" + setting);
     if (source == "variable") variables.push_back(variable_of(name) + "=" + value);
-    file += name + ": '" + value + "'\n";
+    file += std::format("{}: '{}'\n", name, value);
     noise.push_back(" (" + variable_of(name) + " sets --" + name + ")");
   }
   if (source == "file") {
@@ -214,12 +219,12 @@ void record(const Trial& trial, std::ostream& out) {
     out << name << (find_option(name)->is_security ? " (security)" : "")
         << (shareable_options({{name, "a"}}).at(0).ends_with("=a") ? "" : " (secret)") << "\n";
     for (const std::string& value : split(trial.values, '|')) {
-      settings.back() = name + "=" + value;
+      settings.back() = std::format("{}={}", name, value);
       const std::string of_flag = outcome("flag", settings, known);
-      std::string line = "  '" + value + "': " + of_flag;
+      std::string line = std::format("  '{}': {}", value, of_flag);
       for (const std::string source : {"variable", "file"})
         if (const std::string other = outcome(source, settings, known); other != of_flag)
-          line += " || " + source + ": " + other;
+          line += std::format(" || {}: {}", source, other);
       out << line << "\n";
     }
   }

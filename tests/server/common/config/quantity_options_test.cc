@@ -33,7 +33,7 @@ TEST(QuantityOptions, SizesAndTimesTakeUnits) {
   EXPECT_EQ(options.election_timeout_ms, 2000U);
   EXPECT_EQ(options.heartbeat_interval_ms, 200U);
   EXPECT_EQ(options.auth_token_ttl, 604'800U);
-  EXPECT_EQ(options.backup_interval, Duration::seconds(36 * 3600));
+  EXPECT_EQ(options.backup_interval, Duration::seconds(int64_t{36} * 3600));
   EXPECT_EQ(options.grpc_keepalive_interval_ms, 86'400'000U);
   EXPECT_EQ(options.auto_compaction.time, Duration::seconds(604'800));
   EXPECT_EQ(options.snapshot_count, 1'000'000U);
@@ -41,7 +41,7 @@ TEST(QuantityOptions, SizesAndTimesTakeUnits) {
 
 TEST(QuantityOptions, TheDaysBetweenBackupsKeepTheFormsOfGo) {
   const Options options = start_with_warning({"--backup-dir=/b", "--backup-interval=0x10d"}, "", {});
-  EXPECT_EQ(options.backup_interval, Duration::seconds(16 * 86'400));
+  EXPECT_EQ(options.backup_interval, Duration::seconds(int64_t{16} * 86'400));
 }
 
 TEST(QuantityOptions, AValueThatCannotBeServedOrMeantGetsAWarning) {
