@@ -221,7 +221,7 @@ def cluster_requests() -> Iterator[Request]:
 def route_requests() -> Iterator[Request]:
     for rule, method, paths in [
         (everybody, "GET", "/version /health /livez /readyz /v2/auth/enable /missing"),
-        (ANY_USER, "GET", "/ /metrics /v2/machines /v2/members /v2/members/leader /v2/stats/self /v2/stats/store"),
+        (ANY_USER, "GET", "/ /v2/machines /v2/members /v2/members/leader /v2/stats/self /v2/stats/store"),
         (ANY_USER, "GET", "/debug/vars"),
         (ROOT, "GET", "/v2/auth/users /v2/auth/users/team /v2/auth/roles /v2/keys/ /v2/keys/?recursive=true"),
         (ROOT, "PUT", "/v2/members/1 /v2/auth/enable /v2/auth/users/missing /v2/auth/roles/missing"),

@@ -64,7 +64,7 @@ def assert_one_cluster(nodes: list[Node], value: str) -> None:
 
 def follow(message: str, command: str, *nodes: Node, file: str = "FILE") -> None:
     """Runs the advised command that begins with these words, on all nodes at once. `file` stands for FILE."""
-    advised = [text for text in re.findall(r"'rallypoint ([^']+)'", message) if text.startswith(command)]
+    advised = [text for text in re.findall(r"['`]rallypoint ([^'`]+)['`]", message) if text.startswith(command)]
     assert advised, f"{command!r} is not advised in: {message}"
     words = [file if word == "FILE" else word for word in shlex.split(advised[-1])]
     processes = [cli_of(node).start(*words, "--data-dir", str(node.data_dir)) for node in nodes]
