@@ -26,9 +26,9 @@ def _use_this_machine(job: dict[str, Any], kube: Namespace, work: Path) -> None:
     variables |= {"OMP_NUM_THREADS": "1", "PATH": "/usr/bin", "PYTHONDONTWRITEBYTECODE": "1"}
     binary = (kube.folder / "bin" / "rallypoint").resolve()
     variables["RALLYPOINT_BINARY"] = str(binary)
-    folders = {"/usr", "/lib", "/lib64", "/etc/alternatives", str(REPOSITORY), str(library.parent)}
+    folders = {"/usr", "/bin", "/lib", "/lib64", "/etc/alternatives", str(REPOSITORY), str(library.parent)}
     of_python = subprocess.check_output([PYTHON, "-I", "-c", PRINT_FOLDERS], text=True).splitlines()
-    folders |= {*of_python, str(binary.parent), str(work)}
+    folders |= {*of_python, str(Path(of_python[0]).resolve()), str(binary.parent), str(work)}
     pod["volumes"] = [{"name": "tmp", "emptyDir": {}}]  # The image has no such folder.
     container["volumeMounts"] = [{"name": "tmp", "mountPath": "/tmp"}]
     for number, path in enumerate(sorted(path for path in folders if Path(path).exists())):
