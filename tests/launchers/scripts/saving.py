@@ -12,7 +12,7 @@ import torch.distributed as dist
 dist.init_process_group("gloo")
 job, checkpoint, finished = rallypoint.Job.current(), Path("checkpoint"), torch.zeros(1)
 first = step = int(checkpoint.read_text()) if checkpoint.exists() else 0
-batches = iter(torch.utils.data.DataLoader(range(10**6), num_workers=1))
+batches = iter(torch.utils.data.DataLoader(range(10**6), num_workers=1, multiprocessing_context="fork"))
 while not finished.item():
     next(batches)
     time.sleep(0.1)
