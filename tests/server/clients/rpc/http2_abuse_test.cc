@@ -72,9 +72,8 @@ TEST_F(Http2Abuse, HalfSentRequestsOfAllConnectionsHaveALimit) {
   ASSERT_TRUE(first.alive());
   const uint64_t of_both = received() + half_form.size();
   second.send(half_form);
-  ASSERT_TRUE(wait_until([&] { return received() >= of_both; }));
+  ASSERT_TRUE(wait_until([&] { return received() >= of_both && counted() > 195'000; }));
   server->pass({});
-  ASSERT_GT(counted(), 195'000U);
 
   third.greet();
   const int32_t refused = third.open(kPutPath);
