@@ -137,8 +137,6 @@ class Gate::GuardedRpc final : public RpcHandler {
     rpc.observe_result([this](int code) {
       is_finished_ = true;
       if (code == static_cast<int>(Code::kUnavailable)) expect_return();
-      if (code == static_cast<int>(Code::kOk) && is_login() && rpc_.returning_calls() != nullptr)
-        rpc_.returning_calls()->on_login(rpc_.now());
       if (audited_) std::exchange(audited_, nullptr)->record.result = code_name(static_cast<Code>(code));
     });
   }
@@ -217,9 +215,6 @@ class Gate::GuardedRpc final : public RpcHandler {
   [[nodiscard]] bool is_keep_alive() const {
     return method_.request == etcdserverpb::LeaseKeepAliveRequest::descriptor();
   }
-  [[nodiscard]] bool is_login() const {
-    return method_.request == etcdserverpb::AuthenticateRequest::descriptor();
-  }
   [[nodiscard]] bool loses_lease_by_waiting(ServiceState state) const {
     return is_keep_alive() && state.freshness != Freshness::kBehind &&
            v3::failover_of(rpc_) != v3::Failover::kNone;
@@ -248,7 +243,11 @@ class Gate::GuardedRpc final : public RpcHandler {
   void begin(std::string_view message) {
     has_begun_ = true;
     const ServiceState state = gate_.backend_.service_state();
-    const Instant now = try_.arrived = rpc_.now();
+    try_.arrived = rpc_.now();
+    if (resets_watch(state)) {
+      if (audited_) AuditedFields::list_in(audited_->record, *method_.request, message, false);
+      return rpc_.finish_unprocessed(refusal(state));
+    }
     if (!must_refuse(state, message)) return admit();
     has_returned_ = has_no_other_member(state, message);
     Duration time = try_.hold;
@@ -256,8 +255,6 @@ class Gate::GuardedRpc final : public RpcHandler {
       // The node keeps a call until its deadline. Without one, only the rest of a longer hold is spent here.
       if (try_.deadline || time <= gate_.request_timeout_) return admit();
       time = {time.us - gate_.request_timeout_.us};
-    } else if (const ReturningCalls* calls = rpc_.returning_calls()) {
-      time = std::max(time, calls->time_to_reopening(rpc_.time_left(), now));
     }
     hold_while_not_current(time, state);
   }
@@ -274,21 +271,17 @@ class Gate::GuardedRpc final : public RpcHandler {
     if (ReturningCalls* calls = rpc_.returning_calls()) calls->on_refusal(try_, rpc_.now());
   }
 
-  /// The Go client may try again. A call that was served as a last resort need not prove that anew.
+  /// The Go client may try again. A call that was served as a last resort keeps its count of tries.
   void expect_return() {
     if (has_returned_) remember_refusal();
-    if (is_keep_alive() || is_watch()) expect_next_stream();
+    if (is_keep_alive()) v3::divert_renewals(rpc_);
   }
 
-  void expect_next_stream() {
-    const ServiceState state = gate_.backend_.service_state();
+  /// Counts a new watch of the Go client. Returns true if gRPC should take it to the next endpoint.
+  bool resets_watch(ServiceState state) {
     ReturningCalls* calls = rpc_.returning_calls();
-    if (!state.sends_away || calls == nullptr || v3::failover_of(rpc_) != v3::Failover::kEtcdGo) return;
-    // In this state, the member can neither answer nor relay renewals.
-    if (is_keep_alive() && state.freshness == Freshness::kNoContact) calls->on_ended_keep_alive(rpc_.now());
-    const uint64_t token_hash = std::hash<std::string_view>()(rpc_.metadata("token"));
-    if (const auto time = calls->on_ended_stream({is_keep_alive(), token_hash, try_.arrived}, rpc_.now()))
-      rpc_.divert_new_calls(*time);
+    return is_watch() && state.sends_away && calls != nullptr &&
+           v3::failover_of(rpc_) == v3::Failover::kEtcdGo && calls->should_reset_watch(rpc_.now());
   }
 
   /// Our client says so itself. For the Go client, this counts the tries of the call.

@@ -72,6 +72,7 @@ struct HttpServer::Parts {
   const HttpLimits limits;
   LoopExecutor* const shared;
   HttpCounters counters;
+  DivertedClients diverted_clients;
   Router router;
   Router metrics_router;  // of listen-metrics-urls
   RpcTable rpcs;
@@ -246,7 +247,7 @@ HttpServer::HttpServer(const Options& options, Backend& backend, const HttpLimit
   const unsigned threads = shared != nullptr ? 1 : options.net_threads != 0 ? options.net_threads : std::clamp(planned_threads(options) - 1, 1u, 8u);
   for (unsigned i = 0; i < threads; ++i) parts_->clients.add();
   for (unsigned i = 0; i < threads; ++i)
-    parts_->loops.push_back(std::make_unique<NetLoop>(backend, parts_->router, parts_->rpcs, limits, parts_->counters, shared));
+    parts_->loops.push_back(std::make_unique<NetLoop>(backend, parts_->router, parts_->rpcs, limits, parts_->counters, parts_->diverted_clients, shared));
 }
 
 HttpServer::~HttpServer() {

@@ -37,6 +37,13 @@ void GrpcCall::finish(Status status) {
   else if (deferred_) deferred_ = false, nghttp2_session_resume_data(core_.session_, stream_);
 }
 
+void GrpcCall::finish_unprocessed(Status status) {
+  if (finished_) return;
+  nghttp2_submit_rst_stream(core_.session_, NGHTTP2_FLAG_NONE, stream_, NGHTTP2_REFUSED_STREAM);
+  responded_ = true;
+  finish(std::move(status));
+}
+
 Call GrpcCall::call() { return token_ == 0 ? new_call() : Call{core_.host_.sink(), token_, caller(), account()}; }
 
 Call GrpcCall::new_call() {
@@ -72,7 +79,7 @@ void GrpcCall::wake_after(Duration delay) {
 
 ReturningCalls* GrpcCall::returning_calls() { return &core_.returning_calls_; }
 
-void GrpcCall::divert_new_calls(Duration time) { core_.divert_new_calls(time); }
+void GrpcCall::divert_client() { core_.divert_client(); }
 
 Instant GrpcCall::now() const { return core_.host_.now(); }
 

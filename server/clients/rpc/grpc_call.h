@@ -33,7 +33,8 @@ class GrpcCall final : public Rpc {
   [[nodiscard]] Duration time_left() const override;
   void wake_after(Duration delay) override;
   [[nodiscard]] ReturningCalls* returning_calls() override;
-  void divert_new_calls(Duration time) override;
+  void divert_client() override;
+  void finish_unprocessed(Status status) override;
   [[nodiscard]] Instant now() const override;
   Backend& backend() override;
   [[nodiscard]] const ClientPeer& peer() const override;

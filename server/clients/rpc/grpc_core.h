@@ -82,8 +82,10 @@ class GrpcCore {
   void lost();
   /// Tells the client to make its next calls elsewhere. The open ones go on.
   void go_away();
-  /// See Rpc::divert_new_calls().
-  void divert_new_calls(Duration time);
+  /// Call this before the first produce().
+  void greet_at(Instant time) { greets_at_ = time; }
+  /// See Rpc::divert_client().
+  void divert_client();
   /// Whether a call is open that has one answer and does not wait for what others do.
   [[nodiscard]] bool has_short_call() const;
   /// Graceful: every open call ends with Unavailable, and the client is told to go elsewhere.
@@ -165,7 +167,7 @@ class GrpcCore {
   void retire(GrpcCall& call);
   void give_up(uint32_t error_code, std::string_view reason);
   void schedule(Instant at, int32_t stream);
-  void advance_diversion(Instant now);
+  bool delays_greeting();
 
   Host& host_;
   const RpcTable& table_;
@@ -183,7 +185,6 @@ class GrpcCore {
     bool operator<(const Timer& other) const { return other.at < at; }
   };
   static constexpr int32_t kConnectionTimer = 0;  ///< in place of a stream: ends the pause
-  static constexpr int32_t kDiversionTimer = -1;  ///< in place of a stream: see advance_diversion()
   static constexpr size_t kTimersMin = 64;
   std::vector<Timer> timers_;       ///< a heap, the next one first
   size_t prune_timers_at_ = kTimersMin;
@@ -192,13 +193,13 @@ class GrpcCore {
   std::deque<int32_t> held_;        ///< streams whose messages wait until the client has read
   ReturningCalls returning_calls_;
   Instant opened_at_;               ///< The server sends its settings then.
+  Instant greets_at_;               ///< The settings wait until then, or until the member is current. 0 = they need not wait.
   StallDetector stall_;             ///< of all calls together
   size_t held_calls_ = 0;           ///< unfinished calls of held methods
   size_t short_http_requests_ = 0;  ///< see GrpcLimits::short_http_requests_max
   uint64_t requests_ = 0, http_requests_ = 0, pings_ = 0, frames_ = 0;
   Instant resets_paid_at_;          ///< when the resets so far would have ended at the allowed rate
   Instant paused_until_;            ///< 0 = the input need not wait
-  Instant diverted_at_;             ///< 0 = divert_new_calls() was not called
   Instant second_began_;            ///< of controls_
   uint32_t controls_ = 0;
   bool ping_is_due_ = false;        ///< data has moved since the last ping; grpc-go then pings to measure the bandwidth

@@ -131,6 +131,7 @@ int GrpcCore::send_data(GrpcCall& call, const uint8_t* frame_head, size_t length
 }
 
 void GrpcCore::produce(std::string& out) {
+  if (delays_greeting()) return;
   out_ = &out;
   nghttp2_session_send(session_);
   out_ = nullptr;

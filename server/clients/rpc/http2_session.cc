@@ -53,6 +53,7 @@ Http2Session::~Http2Session() {
 void Http2Session::start() {
   deadline_tick_ = loop_.tick_after(loop_.limits().header_timeout);  // for the client's settings
   quiet_since_tick_ = loop_.tick();
+  core_.greet_at(loop_.diverted_clients().greeting_time(peer().address));
   take_received();
   loop_.watch(socket_, *this);
   if (tls_ && tls_->has_input()) read_later();

@@ -12,12 +12,12 @@
 namespace rallypoint::server {
 
 NetLoop::NetLoop(Backend& backend, const Router& router, const RpcTable& rpcs, const HttpLimits& limits, HttpCounters& counters,
-                 LoopExecutor* shared)
+                 DivertedClients& diverted_clients, LoopExecutor* shared)
     : backend_(backend),
       router_(router),
       rpcs_(rpcs),
       limits_(limits),
-      counters_(counters),
+      counters_(counters), diverted_clients_(diverted_clients),
       own_executor_(shared == nullptr ? std::make_unique<LoopExecutor>() : nullptr),
       executor_(shared == nullptr ? *own_executor_ : *shared),
       timer_(context()),

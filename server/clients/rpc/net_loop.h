@@ -25,6 +25,7 @@
 #include "client/net/stream.h"
 #include "server/common/protocol/api.h"
 #include "server/clients/rpc/connection.h"
+#include "server/clients/rpc/diverted_clients.h"
 #include "server/clients/rpc/http_counters.h"
 #include "server/clients/rpc/limits.h"
 #include "server/clients/rpc/router.h"
@@ -37,7 +38,7 @@ namespace rallypoint::server {
 class NetLoop final : public ReplySink {
  public:
   NetLoop(Backend& backend, const Router& router, const RpcTable& rpcs, const HttpLimits& limits, HttpCounters& counters,
-          LoopExecutor* shared = nullptr);
+          DivertedClients& diverted_clients, LoopExecutor* shared = nullptr);
   ~NetLoop() override;
 
   /// Call this before the loop's thread begins.
@@ -93,6 +94,7 @@ class NetLoop final : public ReplySink {
   void closed(Connection& connection);
   [[nodiscard]] const Router& router() const { return router_; }
   [[nodiscard]] const HttpLimits& limits() const { return limits_; }
+  DivertedClients& diverted_clients() { return diverted_clients_; }
   HttpCounters& counters() { return counters_; }
   [[nodiscard]] uint64_t tick() const { return tick_; }
   /// The time that the ticks so far stand for. It does not advance while the process is stopped.
@@ -137,6 +139,7 @@ class NetLoop final : public ReplySink {
   const RpcTable& rpcs_;
   const HttpLimits limits_;
   HttpCounters& counters_;
+  DivertedClients& diverted_clients_;
   std::unique_ptr<LoopExecutor> own_executor_;  // none if they are shared
   LoopExecutor& executor_;
   boost::asio::steady_timer timer_;

@@ -1,7 +1,6 @@
 #include "server/clients/rpc/returning_calls.h"
 
 #include <cstdlib>
-#include <utility>
 
 namespace rallypoint::server {
 namespace {
@@ -22,8 +21,8 @@ constexpr int64_t kLongTries = 65, kLongTriesAtSeveralMembers = 45;
 /// Between two tries here, a call can be refused so often by other members.
 constexpr int64_t kTriesElsewhereMax = 40;
 constexpr size_t kRefusedMax = 4096;
-/// The next stream may take so much longer to come back than the last one.
-constexpr Duration kStreamGapMargin = Duration::millis(200);
+/// A member waits so long for the retry of a watch that it has reset, because all others may reset it too.
+constexpr Duration kResetMemory = Duration::seconds(5);
 
 bool is_same(const Try& one, const Try& other) {
   if (one.hash != other.hash || one.deadline.has_value() != other.deadline.has_value()) return false;
@@ -108,22 +107,17 @@ void ReturningCalls::on_refusal(const Try& call, Instant now) {
   entry->forgotten_at = now + kShortMemory + Duration{kTriesElsewhereMax * try_elsewhere_us};
 }
 
-std::optional<Duration> ReturningCalls::on_ended_stream(const Stream& stream, Instant now) {
-  const std::optional<EndedStream> last = std::exchange(
-      stream.is_keep_alive ? ended_keep_alive_ : ended_watch_, EndedStream{now, stream.token_hash});
-  if (!last || stream.arrived < last->at || stream.arrived - last->at > kStreamGapMax) return std::nullopt;
-  // A new token proves that another member serves the client, unless it is from here.
-  const bool logs_in_elsewhere =
-      stream.token_hash != last->token_hash && stream.arrived >= logs_in_here_until_;
-  // Without that proof, only a lease is worth the diversion. Calls that find no other member would lose their
-  // counts with the connection. A watch shows nothing, because its login may be what brings it back.
-  const auto finds_no_member = [&](const Refused& entry) {
-    return now <= entry.forgotten_at && !entry.call.is_stream &&
+bool ReturningCalls::should_reset_watch(Instant now) {
+  const bool is_first_try = now >= expects_retry_until_;
+  expects_retry_until_ = is_first_try ? now + kResetMemory : Instant();
+  return is_first_try;
+}
+
+bool ReturningCalls::has_call_without_member(Instant now) const {
+  return std::ranges::any_of(refused_, [&](const Refused& entry) {
+    return (now - entry.at).us <= kShortMemory.us + 2 * entry.call.hold.us && !entry.call.is_stream &&
            (entry.call.has_no_other_member() || entry.call.keeps_returning());
-  };
-  const bool may_save_lease = stream.is_keep_alive && std::ranges::none_of(refused_, finds_no_member);
-  if (!logs_in_elsewhere && !may_save_lease) return std::nullopt;
-  return Duration{std::max(stream.arrived - last->at, kReopenTime).us + kStreamGapMargin.us};
+  });
 }
 
 void ReturningCalls::on_revision(int64_t revision) {

@@ -12,12 +12,10 @@
 // away limits the hold. If equal calls overlap, that time is unknown, and they wait about as long as without
 // refusals.
 //
-// The client takes its endpoints in turn, and opens a stream of renewals again 0.5 s after an error. Since
-// refused calls skip this member, any other call would give it the turn again. So refusals wait until the
-// stream is open again, and the turn stays with the next member.
-//
-// But the client logs in before each stream. With two endpoints, the other member then gets each login, and
-// this one each stream. No answer can change that order, so the connection diverts the next stream.
+// The client takes its endpoints in turn, so a login or any other call between two tries of a watch would
+// bring that watch back here. Therefore the member resets every other watch with REFUSED_STREAM. gRPC itself
+// then repeats it at once and without a login, at the next endpoint (gRFC A6, transparent retries). It does
+// not repeat a stream of renewals, so those move in another way (server/clients/rpc/diverted_clients.h).
 //
 // Owned by the connection; the net loop's thread only. Pure.
 #pragma once
@@ -37,7 +35,6 @@ class ReturningCalls {
   static constexpr uint32_t kReturnsMin = 8;
 
   static constexpr Duration kShortestHold = Duration::millis(25);
-  static constexpr Duration kReopenTime = Duration::millis(550);
 
   struct Try {
     uint64_t hash = 0;
@@ -74,33 +71,13 @@ class ReturningCalls {
   void on_returned_stream(Instant now) { depends_until_ = now + kShortMemory; }
   [[nodiscard]] bool depends_on_member(Instant now) const { return now < depends_until_; }
 
-  struct Stream {
-    bool is_keep_alive = false;  ///< Otherwise it is a watch.
-    uint64_t token_hash = 0;
-    Instant arrived;
-  };
-  /// This member has answered a login.
-  void on_login(Instant now) { logs_in_here_until_ = now + kStreamGapMax; }
-  /// The member has sent the stream away. If the client would only come back with it, this returns for how
-  /// long the connection must divert new calls.
-  [[nodiscard]] std::optional<Duration> on_ended_stream(const Stream& stream, Instant now);
-
-  void on_ended_keep_alive(Instant now) { reopened_at_ = now + kReopenTime; }
-  /// A call keeps half of its `time_left` for another member. Zero means that it has no deadline.
-  [[nodiscard]] Duration time_to_reopening(Duration time_left, Instant now) const {
-    const Duration wait = std::max(Duration(), reopened_at_ - now);
-    return time_left.us == 0 ? wait : std::min(wait, Duration{time_left.us / 2});
-  }
+  /// Counts a new watch that another member should serve. Returns true if this member should reset it.
+  [[nodiscard]] bool should_reset_watch(Instant now);
+  /// True if a call seems to find no other member. With a new connection, it would use up its tries quickly.
+  [[nodiscard]] bool has_call_without_member(Instant now) const;
 
  private:
   static constexpr Duration kShortMemory = Duration::seconds(1);
-  /// The client's pause and a login at a distant member take less.
-  static constexpr Duration kStreamGapMax = Duration::millis(2500);
-
-  struct EndedStream {
-    Instant at;
-    uint64_t token_hash = 0;
-  };
 
   struct Refused {
     Try call;
@@ -115,9 +92,7 @@ class ReturningCalls {
   Duration round_trip_;
   int64_t newest_revision_ = 0;
   Instant depends_until_;
-  Instant logs_in_here_until_;
-  std::optional<EndedStream> ended_keep_alive_, ended_watch_;
-  Instant reopened_at_;
+  Instant expects_retry_until_;  ///< Until then, the next watch may be the one that was reset.
 };
 
 }  // namespace rallypoint::server

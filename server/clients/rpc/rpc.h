@@ -61,9 +61,10 @@ class Rpc : public Requester {
   virtual void wake_after(Duration delay) { (void)delay; }
   /// That of the connection. It is null for the JSON gateway.
   [[nodiscard]] virtual ReturningCalls* returning_calls() { return nullptr; }
-  /// The client's new calls on this connection wait for so long, or until the member is current, and then take another
-  /// connection. Its open calls go on.
-  virtual void divert_new_calls(Duration /*time*/) {}
+  /// Makes a gRPC client take its next calls to another endpoint (server/clients/rpc/diverted_clients.h). Its open calls go on.
+  virtual void divert_client() {}
+  /// Like finish(), before any answer. A gRPC client gets REFUSED_STREAM in place of the status, and repeats the call once.
+  virtual void finish_unprocessed(Status status) { finish(std::move(status)); }
   /// The clock of time_left() and wake_after().
   [[nodiscard]] virtual Instant now() const { return {}; }
 

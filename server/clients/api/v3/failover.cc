@@ -62,6 +62,14 @@ bool is_refused(Failover client, const RpcMethod& method, std::string_view messa
          !is_serializable_read(method, message);
 }
 
+void divert_renewals(Rpc& rpc) {
+  const ReturningCalls* calls = rpc.returning_calls();
+  if (calls == nullptr || failover_of(rpc) != Failover::kEtcdGo || !rpc.backend().service_state().sends_away)
+    return;
+  // The client logs in before each stream, so a token shows that some member serves it.
+  if (!rpc.metadata("token").empty() || !calls->has_call_without_member(rpc.now())) rpc.divert_client();
+}
+
 Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Duration request_timeout) {
   namespace etcd = etcdserverpb;
   if (time_left.us != 0) return time_left;

@@ -31,6 +31,10 @@ Failover failover_of(const Rpc& rpc, ServiceState state);
 /// False if the member serves this new call, or lets it wait, although it is not current.
 bool is_refused(Failover client, const RpcMethod& method, std::string_view message, Freshness freshness);
 
+/// A stream of renewals has failed here. If the member is not current, the Go client opens the next
+/// elsewhere.
+void divert_renewals(Rpc& rpc);
+
 /// How long the Go client waits for a call that no member can answer, if none sends it away. A `time_left` of
 /// 0 means no deadline.
 Duration patience_of_go_client(const RpcMethod& method, Duration time_left, Duration request_timeout);

@@ -96,6 +96,7 @@ class KeepAliveHandler final : public StreamHandler {
     const auto* message = std::get_if<Bytes>(&reply.body);
     if (message == nullptr) {
       const auto* status = std::get_if<Status>(&reply.body);
+      if (status != nullptr && status->code() == Code::kUnavailable) divert_renewals(rpc_);
       return finish(status != nullptr ? *status : Status::internal("the node gave an answer of another kind"));
     }
     RALLY_CHECK(!waiting_.empty());
@@ -122,7 +123,9 @@ class KeepAliveHandler final : public StreamHandler {
   void send_away(Failover, Freshness freshness) override {
     if (freshness == Freshness::kBehind) return;
     const bool is_answered = std::exchange(has_new_answer_, false) && freshness != Freshness::kNoContact;
-    if (!waiting_.empty() && !is_answered) fail(not_current_error(freshness));
+    if (waiting_.empty() || is_answered) return;
+    divert_renewals(rpc_);
+    fail(not_current_error(freshness));
   }
 
   struct Waiting {

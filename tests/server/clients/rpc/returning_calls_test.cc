@@ -139,21 +139,22 @@ TEST(ReturningCalls, OnlyANewerRevisionLowersTheCount) {
   EXPECT_EQ(refusals_after(8), 2U);
 }
 
-TEST(ReturningCalls, AStreamIsDivertedIfItsClientWouldOnlyComeBackWithIt) {
-  const auto diversion = [](ReturningCalls calls, bool is_keep_alive, uint64_t token, int64_t gap_ms) {
-    EXPECT_FALSE(calls.on_ended_stream({is_keep_alive, 1, kFirstTry}, kFirstTry));
-    const Instant back = kFirstTry + Duration::millis(gap_ms);
-    return calls.on_ended_stream({is_keep_alive, token, back}, back).value_or(Duration());
-  };
-  EXPECT_GT(diversion({}, /*is_keep_alive=*/true, 1, 900), Duration::millis(900));
-  EXPECT_EQ(diversion({}, /*is_keep_alive=*/true, 2, 3000), Duration());
-  EXPECT_EQ(diversion({}, /*is_keep_alive=*/false, 1, 1), Duration());
+TEST(ReturningCalls, AWatchIsResetUnlessItMayBeTheRetryAfterAReset) {
   ReturningCalls calls;
-  calls.on_refusal({.hash = 1, .refusals = 9, .returns = 9}, kFirstTry);
-  EXPECT_EQ(diversion(calls, /*is_keep_alive=*/true, 1, 500), Duration()) << "it has no other member";
-  EXPECT_GT(diversion(calls, /*is_keep_alive=*/false, 2, 1), Duration()) << "another member gave the token";
-  calls.on_login(kFirstTry);
-  EXPECT_EQ(diversion(calls, /*is_keep_alive=*/false, 2, 1), Duration());
+  EXPECT_TRUE(calls.should_reset_watch(kFirstTry));
+  EXPECT_FALSE(calls.should_reset_watch(kFirstTry + Duration::seconds(1)));
+  EXPECT_TRUE(calls.should_reset_watch(kFirstTry + Duration::seconds(1)));
+  EXPECT_TRUE(calls.should_reset_watch(kFirstTry + Duration::seconds(7)));
+}
+
+TEST(ReturningCalls, OnlyACallThatKeepsReturningShowsThatNoMemberServes) {
+  ReturningCalls calls;
+  calls.on_refusal({.hash = 1}, kFirstTry);
+  calls.on_refusal({.hash = 2, .is_stream = true, .refusals = 9, .returns = 9}, kFirstTry);
+  EXPECT_FALSE(calls.has_call_without_member(kFirstTry));
+  calls.on_refusal({.hash = 3, .refusals = 9, .returns = 9}, kFirstTry);
+  EXPECT_TRUE(calls.has_call_without_member(kFirstTry));
+  EXPECT_FALSE(calls.has_call_without_member(kFirstTry + Duration::seconds(2)));
 }
 
 TEST(ReturningCalls, AStreamReturnsAtOnceButNotAfterALongTime) {

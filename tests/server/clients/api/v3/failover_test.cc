@@ -31,10 +31,18 @@ class FailoverTest : public Http2Test {
     EXPECT_EQ(answer.status(), static_cast<int>(Code::kUnavailable));
     return answer.text();
   }
-  int32_t open_watch(const std::vector<h2::Field>& headers) {
-    const int32_t stream = client_->open(kWatchPath, headers);
-    client_->write(stream, watch().SerializeAsString());
+  int32_t open_stream(std::string_view path, const std::string& message,
+                      const std::vector<h2::Field>& headers) {
+    const int32_t stream = client_->open(path, headers);
+    client_->write(stream, message);
     return stream;
+  }
+  /// Like gRPC with one endpoint, this repeats the watch once if the member resets it.
+  int32_t open_watch(const std::vector<h2::Field>& headers) {
+    const auto open = [&] { return open_stream(kWatchPath, watch().SerializeAsString(), headers); };
+    const int32_t stream = open();
+    client_->wait(client_->call("/no.Service/Method", put()));  // A reset comes before this answer.
+    return client_->streams[stream].reset == uint32_t{NGHTTP2_REFUSED_STREAM} ? open() : stream;
   }
   void refuse_overlapping_reads(int rounds) {
     for (int i = 0; i < rounds; ++i) {
@@ -44,11 +52,9 @@ class FailoverTest : public Http2Test {
     }
   }
   int32_t renew(const std::vector<h2::Field>& headers) {
-    const int32_t stream = client_->open(kKeepAlivePath, headers);
     etcdserverpb::LeaseKeepAliveRequest renewal;
     renewal.set_id(7);
-    client_->write(stream, renewal.SerializeAsString());
-    return stream;
+    return open_stream(kKeepAlivePath, renewal.SerializeAsString(), headers);
   }
 
   const std::vector<h2::Field> go_{{"client-api-version", "3.7"}};
@@ -261,7 +267,7 @@ TEST_F(FailoverTest, AMemberThatHasClosedItsNodeForLackOfRoomDoesNotDenyTheLeade
   EXPECT_EQ(error_of(open_watch({{"hasleader", "true"}})), "etcdserver: no leader");
 }
 
-TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeaderAndRefusalsWaitUntilTheyHaveMoved) {
+TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeader) {
   const std::vector<h2::Field> headers{go_.front(), {"hasleader", "true"}};
   const int32_t stream = renew(headers);
   ASSERT_TRUE(backend.next<V3KeepAlive>());
@@ -269,21 +275,29 @@ TEST_F(FailoverTest, RenewalsLeaveAMemberWithoutALeaderAndRefusalsWaitUntilTheyH
   EXPECT_THAT(error_of(stream), testing::HasSubstr("not current"));
 
   backend.lose_leader();
-  const auto reopened_at = std::chrono::steady_clock::now();
   EXPECT_EQ(error_of(renew(headers)), "etcdserver: no leader");
-  EXPECT_EQ(error_of(client_->call(kPutPath, put(), go_)), kRepeatText);
-  // The write has waited for the client's pause.
-  EXPECT_GE(std::chrono::steady_clock::now() - reopened_at, std::chrono::milliseconds(500));
 }
 
-TEST_F(FailoverTest, AStreamThatComesBackWithTheTokenOfAnotherMemberIsDiverted) {
+TEST_F(FailoverTest, OnlyAWatchOfTheGoClientIsResetAndItsRetryHearsTheReason) {
   stall();
-  error_of(open_watch({go_.front(), {"token", "first"}}));
-  EXPECT_NE(client_->settings[NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS], 0U);
-  error_of(open_watch({go_.front(), {"token", "second"}}));
-  ASSERT_TRUE(client_->wait_closed());
-  EXPECT_EQ(client_->settings[NGHTTP2_SETTINGS_MAX_CONCURRENT_STREAMS], 0U);
-  EXPECT_EQ(client_->goaway, uint32_t{NGHTTP2_NO_ERROR});
+  const std::string request = watch().SerializeAsString();
+  EXPECT_THAT(error_of(open_stream(kWatchPath, request, own_)), testing::HasSubstr("not current"));
+  EXPECT_EQ(client_->wait(open_stream(kWatchPath, request, go_)).reset, uint32_t{NGHTTP2_REFUSED_STREAM});
+  EXPECT_THAT(error_of(open_stream(kWatchPath, request, go_)), testing::HasSubstr("not current"));
+  EXPECT_TRUE(backend.idle());
+}
+
+TEST_F(FailoverTest, AClientWhoseRenewalsKeepFailingMustConnectAgainAndIsGreetedLate) {
+  stall();
+  auto last_failed_at = std::chrono::steady_clock::now();
+  for (int i = 0; i < 10'000 && !client_->goaway; ++i) {
+    const auto sent_at = std::chrono::steady_clock::now();
+    if (client_->wait(renew(go_)).text().contains("not current")) last_failed_at = sent_at;
+  }
+  ASSERT_EQ(client_->goaway, uint32_t{NGHTTP2_NO_ERROR});
+  client_.emplace(server->port());
+  ASSERT_TRUE(client_->greet() && client_->receive());
+  EXPECT_GT(std::chrono::steady_clock::now() - last_failed_at, std::chrono::seconds(1));
 }
 
 TEST_F(FailoverTest, AnUnansweredRenewalEndsItsStreamAfterItHasReachedTheNode) {
