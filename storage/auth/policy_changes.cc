@@ -50,7 +50,7 @@ void Policy::put_user(User changed) {
   }
   row_bytes += row_bytes_of(changed);
   changed.is_root = changed.roles.contains(kRoot);
-  changed.memo = std::make_shared<RightsMemo>();
+  if (changed.memo == nullptr) changed.memo = std::make_shared<RightsMemo>();
   const auto user = std::make_shared<const User>(std::move(changed));
   users.put({user->name, user});
   principals.put({user->id, {user, {}, {}}});

@@ -1,13 +1,15 @@
 // RangeSet: a union of key ranges, merged so that one search tells whether it covers a range.
+// A copy takes O(1).
 // Ranges have etcd's form: an empty `end` means the single key, and "\0" means all keys from `key` on.
 #pragma once
 
 #include <functional>
-#include <map>
 #include <optional>
 #include <set>
 #include <string>
 #include <string_view>
+
+#include "storage/auth/shared_tree.h"
 
 namespace rallypoint::auth {
 
@@ -31,7 +33,7 @@ class RangeSet {
 
  private:
   /// From the first key to the exclusive end; nullopt = open. Ranges neither overlap nor touch.
-  std::map<std::string, std::optional<std::string>, std::less<>> ranges_;
+  SharedMap<std::string, std::optional<std::string>> ranges_;
 };
 
 }  // namespace rallypoint::auth

@@ -1,5 +1,6 @@
 // The rights of users, which are merged from their roles when a check first needs them. So a change of a role
-// costs nothing for the users who hold it. Users with the same roles share the result.
+// costs nothing for the users who hold it. Users with the same roles share the result. After
+// grants, only the new permissions are added to the user's last rights.
 //
 // Thread safe, because all copies of a Policy share both classes. Private to storage/auth.
 #pragma once
@@ -13,17 +14,19 @@
 
 namespace rallypoint::auth {
 
-/// The last rights of one user. They hold for as long as no role changes.
+/// The last rights of one user. They hold for as long as no role changes, and it holds the same ones.
 struct RightsMemo {
   std::mutex mutex;
   Policy::Roles roles;
+  SharedSet<std::string> held;
   std::shared_ptr<const Rights> rights;
 };
 
 class RightsCache {
  public:
-  /// Returns the union of these roles.
-  std::shared_ptr<const Rights> union_of(const std::vector<std::shared_ptr<const Role>>& roles);
+  /// Returns the union of these roles. `earlier` may be any rights or null, and only saves work.
+  std::shared_ptr<const Rights> union_of(const std::vector<std::shared_ptr<const Role>>& roles,
+                                         const Rights* earlier);
 
  private:
   std::mutex mutex_;

@@ -60,14 +60,20 @@ class SharedTree {
   [[nodiscard]] Iterator lower_bound(const auto& key) const {
     return first_where([&](const Key& other) { return other >= key; });
   }
+  /// Returns the last entry whose key is not above this one, or null.
+  [[nodiscard]] const Entry* last_up_to(const auto& key) const {
+    const Entry* found = nullptr;
+    for (const Node* node = root_.get(); node != nullptr;) {
+      const bool is_above = key_of(*node->entry) > key;
+      if (!is_above) found = node->entry.get();
+      node = (is_above ? node->left : node->right).get();
+    }
+    return found;
+  }
   /// Returns null if there is none. The entry lives until it is replaced or erased.
   [[nodiscard]] const Entry* find(const auto& key) const {
-    for (const Node* node = root_.get(); node != nullptr;) {
-      const auto order = key <=> key_of(*node->entry);
-      if (order == 0) return node->entry.get();
-      node = (order < 0 ? node->left : node->right).get();
-    }
-    return nullptr;
+    const Node* node = find_node(key);
+    return node == nullptr ? nullptr : node->entry.get();
   }
   [[nodiscard]] bool contains(const auto& key) const { return find(key) != nullptr; }
   /// Returns the value of a map. Requires contains(key).
@@ -75,6 +81,12 @@ class SharedTree {
     const Entry* entry = find(key);
     RALLY_CHECK(entry != nullptr);
     return entry->second;
+  }
+
+  /// True if `holds` is true for all entries that are not shared with `other`. It skips shared subtrees, so
+  /// it takes O(log² n) for each change between two copies.
+  bool all_unshared(const SharedTree& other, const auto& holds) const {
+    return other.all_unshared_below(root_.get(), holds);
   }
 
   /// Adds the entry, or replaces the one that has its key.
@@ -97,6 +109,22 @@ class SharedTree {
       return entry.first;
   }
   static int height_of(const Link& tree) { return tree == nullptr ? 0 : tree->height; }
+
+  const Node* find_node(const auto& key) const {
+    for (const Node* node = root_.get(); node != nullptr;) {
+      const auto order = key <=> key_of(*node->entry);
+      if (order == 0) return node;
+      node = (order < 0 ? node->left : node->right).get();
+    }
+    return nullptr;
+  }
+  bool all_unshared_below(const Node* foreign, const auto& holds) const {
+    if (foreign == nullptr) return true;
+    const Node* own = find_node(key_of(*foreign->entry));
+    if (own == foreign) return true;
+    return ((own != nullptr && own->entry == foreign->entry) || holds(*foreign->entry)) &&
+           all_unshared_below(foreign->left.get(), holds) && all_unshared_below(foreign->right.get(), holds);
+  }
 
   /// `is_reached` must hold for all keys from some key on.
   Iterator first_where(const auto& is_reached) const {

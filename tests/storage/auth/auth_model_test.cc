@@ -162,5 +162,18 @@ TEST(AuthStore, ManyChangesOfARoleWriteItsRowOnceAndLeaveItsHoldersAlone) {
   EXPECT_EQ(after.rights_of(ann), after.rights_of(*after.find_user("bob")));
 }
 
+TEST(SharedTree, TwoCopiesAreComparedOnlyByTheEntriesThatWerePutSince) {
+  SharedSet<int> before;
+  for (int i = 0; i < 1000; ++i) before.put(2 * i);
+  SharedSet<int> after = before;
+  for (const int i : {1, 500, 777}) after.put(i);
+  after.erase(40);
+  std::set<int> added, removed;
+  EXPECT_TRUE(after.all_unshared(before, [&](int i) { return added.insert(i).second; }));
+  EXPECT_TRUE(before.all_unshared(after, [&](int i) { return removed.insert(i).second; }));
+  EXPECT_EQ(added, (std::set{1, 500, 777}));
+  EXPECT_EQ(removed, (std::set{40, 500}));
+}
+
 }  // namespace
 }  // namespace rallypoint::auth
