@@ -20,6 +20,7 @@ const Layer& layer() {
       .register_methods = register_training_services,
       .listen = tcpstore::listen,
       .mark_restored = mark_lighthouses_as_restored,
+      .add_jump = add_attempt_jump,
       .mark_tokens_void = mark_runs_with_tokens,
       .is_opaque_row = is_data_of_worker_store};
   return kTraining;

@@ -12,7 +12,6 @@
 namespace rallypoint::rendezvous {
 namespace {
 
-constexpr std::string_view kCountersRow = "r#";
 constexpr const char* kMalformedRunRequest = "the request is malformed";
 
 /// Below cluster version 6 a row keeps the unknown fields of a node. They may be nested as deeply as protobuf

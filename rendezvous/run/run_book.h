@@ -43,6 +43,7 @@ class RunBook final : public Part {
 
   /// + run. The next entry ends the round of that run, and deletes the row.
   static constexpr std::string_view kRefoundedRows = "r!";
+  static constexpr std::string_view kCountersRow = "r#";
 
   struct Entry {
     std::unique_ptr<Run> run;

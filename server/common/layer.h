@@ -40,6 +40,8 @@ struct Layer {
   // These work on the rows of a state that is not open.
   /// The state is about to begin a new cluster, and may lack the latest writes of the old one.
   void (*mark_restored)(ClusterVersion version, storage::WriteBatch& batch);
+  /// Adds the rows that make the service's counters jump, like the revision (storage/mvcc/revision_gaps.h).
+  Status (*add_jump)(const storage::Engine& engine, int64_t unix_us, storage::WriteBatch& batch);
   /// The tokens of the old cluster are no longer valid.
   Status (*mark_tokens_void)(ClusterVersion version, storage::Engine& engine);
   /// True if loading does not look at the row's value, so that the check of a backup need not keep it.

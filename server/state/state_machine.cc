@@ -342,7 +342,7 @@ Result<bool> StateMachine::compact_slice(size_t rows_max, uint64_t bytes_max) {
 
 bool StateMachine::has_client_data() const {
   const mvcc::Keyspace& keyspace = v3_->keyspace();
-  return keyspace.gaps().without_jumps(keyspace.revision()) > 1 || v3_->lessor().size() != 0 || tree_.index() > v2::Tree::kFirstIndex || service_->summary().has_data;
+  return keyspace.gaps().without_jumps(keyspace.revision()) > 1 || v3_->lessor().size() != 0 || !tree_.history().events().empty() || service_->summary().has_data;
 }
 
 Result<Index> StateMachine::persisted_index() const {

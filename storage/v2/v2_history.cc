@@ -55,15 +55,17 @@ void History::drop_oldest() {
 
 std::variant<EventPtr, Error> History::find(std::string_view path, bool recursive, uint64_t since,
                                             uint64_t now) const {
-  if (since <= dropped_through_) {
-    return Error{401,
-                 "the requested history has been cleared [" + std::to_string(dropped_through_ + 1) + "/" +
-                     std::to_string(since) + "]",
-                 now};
-  }
+  const auto cleared = [&](uint64_t oldest) {
+    return Error{401, "the requested history has been cleared [" + std::to_string(oldest) + "/" + std::to_string(since) + "]", now};
+  };
+  if (since <= dropped_through_) return cleared(dropped_through_ + 1);
   auto first = std::lower_bound(events_.begin(), events_.end(), since, [](const EventPtr& event, uint64_t index) {
     return event_index(*event) < index;
   });
+  // A watcher that names an index from a jump has seen events that are lost.
+  const uint64_t next = first == events_.end() ? now + 1 : event_index(**first);
+  const bool follows_event = first != events_.begin() && event_index(**std::prev(first)) + 1 == since;
+  if (!follows_event && since < next && next - since > kIndexesWithoutEventMax) return cleared(next);
   auto found = std::find_if(first, events_.end(), [&](const EventPtr& event) {
     return event_concerns(*event, path, recursive);
   });

@@ -22,6 +22,8 @@ bool event_concerns(const Event& event, std::string_view watched, bool recursive
 class History {
  public:
   static constexpr size_t kEventsMax = 1000;
+  /// A longer run of indexes without an event counts as a jump. So many refreshes would clear etcd's history too.
+  static constexpr uint64_t kIndexesWithoutEventMax = 100'000;
 
   /// Adds the newest event; drops the oldest when the window is full.
   void add(EventPtr event);
@@ -31,7 +33,7 @@ class History {
   [[nodiscard]] int64_t bytes() const { return bytes_; }
 
   /// The oldest event with index >= `since` that a watch of `path` is to see; null = none yet. Error 401 when an
-  /// event at or after `since` has been dropped, so that the answer cannot be known. `now` = the store's index.
+  /// event at or after `since` has been dropped, or if a jump has skipped `since`. `now` = the store's index.
   [[nodiscard]] std::variant<EventPtr, Error> find(std::string_view path, bool recursive, uint64_t since,
                                                    uint64_t now) const;
 

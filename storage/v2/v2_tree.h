@@ -96,6 +96,8 @@ class Tree {
 
   /// X-Etcd-Index: grows by one with every successful write and expiry.
   [[nodiscard]] uint64_t index() const { return index_; }
+  /// Continues at a higher index, because a lost history may have used those before it.
+  void jump_to(uint64_t index) { index_ = index, meta_changed_ = true; }
   [[nodiscard]] const History& history() const { return history_; }
   /// Counts of apply(), read() and expire() in this process.
   [[nodiscard]] const StoreStats& stats() const { return stats_; }

@@ -12,6 +12,7 @@
 #include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_rows.pb.h"
 #include "storage/mvcc/revision_gaps.h"
+#include "storage/v2/v2_tree.h"
 
 namespace rallypoint::server {
 namespace {
@@ -61,7 +62,11 @@ Status jump_if_planned(const storage::Engine& engine, const raft::Membership& fi
   if (!gap.is_ok()) return gap.status();
   log_info("the revision jumps, so that none is used twice",
            {{"saved_revision", gap->before}, {"revision", gap->after}});
-  return Status::ok();
+  v2::Tree tree;
+  RALLY_RETURN_IF_ERROR(tree.load(engine));
+  tree.jump_to(mvcc::revision_after_jump(static_cast<int64_t>(tree.index()), info.jump_unix_us()));
+  tree.collect_changes(batch);
+  return layer().add_jump(engine, info.jump_unix_us(), batch);
 }
 
 }  // namespace

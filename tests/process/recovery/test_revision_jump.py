@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import rally
 import real_etcd
 from cluster import MakeCluster, Node, wait_for
 from command_line import Cli
@@ -101,6 +102,29 @@ def test_each_restore_gets_beyond_all_earlier_ones(make_cluster: MakeCluster, ba
             check_gap(node, SAVED, jumped)
             check_gap(node, kept, revision)
         highest = put(node, "lost")
+
+
+def test_v2_indexes_and_attempts_are_not_used_twice(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    def new_attempt(node: Node, run: str) -> int:
+        agent = {"name": "a", "incarnation": 1, "local_world_size": 1}
+        joined = rally.call(
+            node, "/rendezvous/join", {"run": run, "node": agent, "config": {"min_nodes": 1, "max_nodes": 1}}
+        )
+        return int(joined["round"]["attempt"])
+
+    old = make_cluster(1).nodes[0]
+    saved = old.put("/k", "saved").index
+    backup = save(old, tmp_path / "backup.db")
+    lost_index, lost_attempt = old.put("/k", "lost").index, new_attempt(old, "job")
+    old.kill()
+
+    node = restored(make_cluster, backup)
+    assert new_attempt(node, "job") > lost_attempt
+    assert node.read("/k", wait="true", waitIndex=lost_index + 1).json["errorCode"] == 401
+    assert node.put("/k", "new").index > lost_index
+    assert node.put("/k", "stale", prevIndex=lost_index).status == 412
+    assert node.read("/k", wait="true", waitIndex=lost_index + 1).json["errorCode"] == 401
+    assert [node.read("/k", wait="true", waitIndex=index).value for index in (saved, saved + 1)] == ["saved", "new"]
 
 
 def test_all_members_jump_alike_and_recover_jumps_again(make_cluster: MakeCluster, backup: Path) -> None:
