@@ -127,6 +127,9 @@ Outcome Context::prepare_credentials() {
         fmt::format("the connection to {} would not be encrypted, although certificates are given", *plain),
         fmt::format("Write https://, or remove {0}cacert, {0}cert and their variables.", option_prefix));
 
+  const bool has_password = !global.password.empty() || !global.password_file.empty();
+  if (has_password && global.user.empty() && global.token.empty() && global.cert.empty())
+    return Outcome::bad_arguments("a password is given, but no user", fmt::format("Add {0}user, or remove {0}password, {0}password-file and their variables.", option_prefix));
   if (global.user.empty()) global.password.clear();
   if (global.user.empty() || !global.password.empty() || split_user(global.user, global.password)) return {};
   auto password =

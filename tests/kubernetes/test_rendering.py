@@ -14,7 +14,7 @@ from node_programs import fetch_helm
 
 EVERYTHING = (
     f"{SECURED},tls.requireClientCertificates=true,auth.metricsPasswordKey=m,joinSecret.existingSecret=j,"
-    "backup.enabled=true,restore.existingClaim=old,restore.bumpRevision=1000000000,"
+    "backup.enabled=true,restore.existingClaim=old,"
     "serviceMonitor.enabled=true,prometheusRule.enabled=true,dashboard.enabled=true,"
     "options.quota-backend-bytes=8589934592,options.enable-v2=true"
 )
@@ -281,7 +281,6 @@ def test_a_parent_chart_can_leave_the_ids_to_openshift(tmp_path: Path) -> None:
 def test_prometheus_needs_no_user() -> None:
     values = f"{SECURED},serviceMonitor.enabled=true"
     objects = render(values)
-    assert render(f"{values},anonymousMetrics=true") == objects, "an upgrade may reuse that value"
     [endpoint] = objects["ServiceMonitor", "rp-rallypoint"]["spec"]["endpoints"]
     assert "basicAuth" not in endpoint
     # With a password, it also gets the series of jobs.

@@ -1,5 +1,7 @@
 #include "server/common/config/doubtful_texts.h"
 
+#include <unistd.h>
+
 #include <format>
 
 #include "raft/base/option_text.h"
@@ -25,12 +27,13 @@ std::string doubt_about_option(const std::string& name, std::string_view value) 
   return doubt.empty() ? "" : "--" + name + " " + doubt;
 }
 
-void warn_of_doubtful_texts(const OptionValues& values, const OptionVariables& variables,
-                            std::vector<std::string>& warnings) {
+void check_doubtful_texts(const OptionValues& values, const OptionVariables& variables,
+                          std::vector<std::string>& warnings, OptionError& dropped) {
   for (const auto& [name, value] : values) {
     if (name == "config-file") continue;  // It was either read, or it is "false".
     std::string doubt = doubt_about_option(name, value);
     if (doubt.empty()) continue;
+    if (name == "data-dir" ? ::access(value.c_str(), F_OK) != 0 : value.starts_with("--")) dropped.set(doubt);
     if (name == "data-dir" && has_member_data(value)) {
       if (value != option_text::trim(value)) continue;  // read_variables() warns of that.
       doubt += "; that directory has a member's data, so stop the member and move it too";

@@ -116,13 +116,17 @@ void ImageOptions::add_unless_set(const std::string& name, const std::string& va
   environment_.push_back(name + "=" + value);
 }
 
-void ImageOptions::complete(OptionValues& values) const {
+void ImageOptions::complete(OptionValues& values, OptionFindings& findings) const {
   if (!refusal_of_chart_.empty()) values[kRefusalOfChart] = refusal_of_chart_;
   if (const std::string allowed = value_of_variable(environment_, kAllowsOpenCluster);
       !option_text::trim(allowed).empty() && (is_in_image_ || values.contains(kAllowsOpenCluster)))
     values[kAllowsOpenCluster] = allowed;
   if (!is_in_image_) return;
-  for (const auto& [option, text] : beside_file_) values[option] = text;
+  for (const auto& [option, text] : beside_file_)
+    if (!is_same_value(option, values.emplace(option, text).first->second, text))
+      findings.refused.set(
+          std::format("{} has two values, in a variable and in {} or a flag; remove one of them", option,
+                      kBitnamisConfigFile));
   const std::string given = values.contains("data-dir") ? values["data-dir"] : "";
   const std::string name = values.contains("name") ? values["name"] : Options().name;
   const bool is_from_variable = given == value_of_variable(environment_, "ETCD_DATA_DIR");

@@ -38,7 +38,7 @@ class ImageOptions {
   [[nodiscard]] const std::vector<std::string>& environment() const { return environment_; }
   /// Chooses the data directory (image_volumes.h), and adds the texts that check_may_found_cluster() reads.
   /// Call it after the configuration file was applied.
-  void complete(OptionValues& values) const;
+  void complete(OptionValues& values, OptionFindings& findings) const;
   /// Notes what the variables and the file ask for, but the member would not do.
   void check(const Options& options, OptionFindings& findings) const;
 

@@ -194,9 +194,10 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   } else if (has_image_defaults) {
     add_image_defaults(values, findings.dropped);
   }
-  image.complete(values);
+  image.complete(values, findings);
   check_unknown_variables(image.environment(), values, findings);
   interpret({values, options, mistake, findings.warnings});
+  check_empty_data_dir(environment, values, options.data_dir, findings);
   read_root_password(environment, options, findings);
   if (embedded) options.initial_cluster_token = kEmbeddedToken;
   if (is_embedded(options) && embedded_folder(options).empty())
@@ -205,7 +206,7 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   image.check(options, findings);
   const auto with_variables = [&](const std::string& error) { return error + name_variables_in(error, variables); };
   std::vector<std::string> doubts;
-  warn_of_doubtful_texts(values, variables, doubts);
+  check_doubtful_texts(values, variables, doubts, findings.dropped);
   if (!mistake.text.empty()) {
     std::string error = source + with_variables(mistake.text);
     if (!findings.refused.text.empty()) doubts.push_back(findings.refused.text);

@@ -355,8 +355,6 @@ void add_other_etcd_options(std::vector<OptionRow>& table) {
   add(kRefused, "VALUE", "members can't be discovered, list them in --initial-cluster",
       {"discovery", "discovery-srv", "discovery-srv-name", "discovery-proxy", "discovery-token",
        "discovery-endpoints"});
-  add(kIgnored, "N", "the revision jumps after each restore", {"restore-bump-revision"});
-  add(kIgnored, "", "/metrics always serves the series that name no job, user or key", {"anonymous-metrics"});
   add(kIgnored, "VALUE", "a member with data is never a proxy, and without data only off is accepted",
       {"proxy"});
   add(kIgnored, "", "a change of the members that would lose the quorum is always refused",

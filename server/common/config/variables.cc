@@ -205,6 +205,16 @@ void check_unknown_variables(const std::vector<std::string>& environment, const 
                     });
 }
 
+void check_empty_data_dir(const std::vector<std::string>& environment, const OptionValues& values,
+                          const std::string& chosen, OptionFindings& findings) {
+  if (!text_value(values, "data-dir").empty() || ::access(chosen.c_str(), F_OK) == 0) return;
+  for_each_variable(environment, [&](std::string_view prefix, const std::string& name, const std::string&) {
+    if (name == variable_name(prefix, "data-dir"))
+      findings.dropped.set(std::format(
+          "{} is empty, so a new store would begin in {}; give it a directory, or remove it", name, chosen));
+  });
+}
+
 void read_root_password(const std::vector<std::string>& environment, Options& options,
                         OptionFindings& findings) {
   for (const std::string_view prefix : kVariablePrefixes) {

@@ -30,6 +30,11 @@ OptionVariables read_variables(const std::vector<std::string>& environment, Opti
 void check_unknown_variables(const std::vector<std::string>& environment, const OptionValues& values,
                              OptionFindings& findings);
 
+/// Refuses an empty variable for --data-dir, which a script's unset variable leaves, unless the member
+/// already runs in the default directory, `chosen`.
+void check_empty_data_dir(const std::vector<std::string>& environment, const OptionValues& values,
+                          const std::string& chosen, OptionFindings& findings);
+
 /// Reads RALLYPOINT_ROOT_PASSWORD or ETCD_ROOT_PASSWORD. They have no flag, which the process list would
 /// show. Requires `options.root_password_file`.
 void read_root_password(const std::vector<std::string>& environment, Options& options,

@@ -148,6 +148,11 @@ class StartDataCheck {
     if (offers.empty())
       report(is_alone() && needs_backup_now,
              "the directory " + path + " has no scheduled backup that is good" + others);
+    else
+      report(
+          false,
+          dir_ + " has no data, so a start tries to restore a backup from " + path +
+              " unless another member has data. If the data was not lost, check --data-dir and its volume");
     for (const pb::BackupOffer& offer : offers)
       if (const Status status = unless_unchecked(offer.file(), check_restore_source(fs_, offer.file()));
           !status.is_ok())

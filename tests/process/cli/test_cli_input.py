@@ -17,6 +17,7 @@ from command_line import Cli
         ("ETCDCTL_CA_FILE", "ca.crt", "write ETCDCTL_CACERT"),
         ("etcdctl_user", "root", "write ETCDCTL_USER"),
         ("RALYPOINT_TOKEN", "canary", "write RALLYPOINT_TOKEN"),
+        ("RALLYPOINT_PASSWORD", "canary", "no user"),
         ("RALLYPOINT_PASWORD", "canary", "write RALLYPOINT_PASSWORD"),
     ],
 )

@@ -96,6 +96,12 @@ TEST_F(Configuration, AValueThatWouldHaveNoEffectIsRefused) {
   accepted(parse_options({"--name=a ", "--initial-cluster=a =http://localhost:2380"}, {}));
 }
 
+TEST_F(Configuration, AnEmptyDataDirectoryBeginsNoStoreInTheDefaultOne) {
+  EXPECT_THAT(parse_options({"--name=n"}, {"ETCD_DATA_DIR="}).error, HasSubstr("ETCD_DATA_DIR is empty"));
+  EXPECT_EQ(accepted(parse_options({"--data-dir=/d"}, {"ETCD_DATA_DIR="})).data_dir, "/d");
+  EXPECT_EQ(accepted(from_file("name: n\ndata-dir:")).data_dir, default_data_dir("n"));
+}
+
 TEST_F(Configuration, FileHasEtcdsFormsOfNumbers) {
   EXPECT_EQ(accepted(from_file("quota-backend-bytes: 8.589934592e+09")).quota_backend_bytes, 8ULL << 30);
   EXPECT_EQ(accepted(from_file("grpc-keepalive-timeout: 5000000000")).grpc_keepalive_timeout_ms, 5000U);

@@ -111,12 +111,15 @@ TEST(DoubtfulTexts, APathThatNoShellHasResolvedIsUsedWithAWarning) {
                                                        {"./~", ""},
                                                        {"/it's/100%", ""}};
   for (const auto& [path, warning] : cases)
-    EXPECT_EQ(start_with_warning({"--data-dir=" + path}, warning).data_dir, path);
+    EXPECT_THAT(parse_options({"--data-dir=" + path}, {}).error, std::string_view(warning).empty()
+                                                                     ? testing::Matcher<std::string>("")
+                                                                     : testing::HasSubstr(warning));
+  EXPECT_THAT(parse_options({"--name", "--data-dir=/d"}, {}).error, testing::HasSubstr("next option"));
   start_with_warning({"--backup-dir=~"}, "home directory");
   start_with_warning({"--audit-log=$LOGS/audit"}, "variable");
   start_with_warning({"--log-outputs=stderr,~/log"}, "\"~/log\"");
   start_with_warning({"--name=\"a\""}, "quotes");
-  start_with_warning({}, "ETCD_DATA_DIR", {"ETCD_DATA_DIR=~/data"});
+  EXPECT_THAT(parse_options({}, {"ETCD_DATA_DIR=~/data"}).error, testing::HasSubstr("ETCD_DATA_DIR"));
 }
 
 TEST(DoubtfulTexts, ExplainAnErrorAndShowNoToken) {
