@@ -7,6 +7,7 @@
 
 #include "raft/base/descriptor_shares.h"
 #include "raft/base/reason.h"
+#include "raft/base/url_text.h"
 #include "server/clients/api/health_pages.h"
 #include "server/clients/api/metrics.h"
 #include "server/clients/rpc/http_counters.h"
@@ -139,8 +140,7 @@ void report_ports(const Options& options, v1::MemberReport& report) {
     Port& port = *report.add_ports();
     port.set_kind(kind);
     port.set_url(printable_text(url.to_string()));
-    port.set_is_local(url.is_unix() || url.host == "localhost" || url.host == "::1" ||
-                      url.host.starts_with("127."));
+    port.set_is_local(url.is_unix() || url_text::is_loopback_host(url.host));
     port.set_has_tls(url.is_tls());
     port.set_verifies_callers(url.is_tls() && verifies_callers);
   };

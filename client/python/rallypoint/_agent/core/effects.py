@@ -82,7 +82,7 @@ class ProbeHosts(Task):
 
 class HostsSeen(NamedTuple):
     do_most_refuse: bool = False  # connections
-    # The only host has returned empty, and has begun no round yet. None if it has not answered.
+    # True if the only host has returned empty and has begun no round, and None if it has not answered.
     is_member_new: bool | None = False
 
 
