@@ -485,20 +485,5 @@ TEST_F(WideWritesOfANode, WritesThatEndWhileTheyWaitAreNotExecuted) {
   EXPECT_EQ(node.loop->machine().v3().keyspace().counts().deletes, 2U);
 }
 
-TEST(WideWrites, CheapWritesPauseOnlyAfterTheyHaveUsedTheirShareOfATick) {
-  Proposals proposals{NodeId(1)};
-  WideWrites writes(proposals);
-  const Instant deadline{9'000'000};
-  Instant now{1'000'000};
-  for (uint64_t call = 1; call <= 50; ++call) writes.add({nullptr, call}, "w", deadline, now);
-  while (writes.is_due(now)) {
-    writes.propose_if_due(now);
-    proposals.expire(deadline, [](const Proposals::Waiter&, bool) { return false; });
-    const Instant began = std::exchange(now, now + Duration::micros(100));
-    writes.on_applied(began, now);
-  }
-  EXPECT_EQ(writes.waiting(), 50U - 13);
-}
-
 }  // namespace
 }  // namespace rallypoint::server

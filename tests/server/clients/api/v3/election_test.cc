@@ -78,6 +78,15 @@ TEST_F(V3Election, ALeaderThatCampaignsAgainProclaimsItsNewValue) {
   expect_elected(21);
 }
 
+TEST_F(V3Election, ALeaderWhoseSecondCampaignFailsKeepsItsKey) {
+  campaign();
+  was_there(take_join("e/1f", "me", 0x1f), 20, {"e/1f", 10, "old"}, {"e/1f", 10});
+  take<V3Write>();
+  handler->on_cancel();
+  take<CancelCall>();
+  EXPECT_TRUE(rpc.requests.empty()) << "a write would delete the key";
+}
+
 TEST_F(V3Election, ALeaderThatCampaignsAgainWithTheSameValueStays) {
   campaign();
   was_there(take_join("e/1f", "me", 0x1f), 20, {"e/1f", 10, "me"}, {"e/1f", 10});

@@ -115,6 +115,13 @@ TEST_F(V3Lock, TheGoClientRepeatsItsCallElsewhereAndItsKeyGoesUnlessItIsWrittenA
   EXPECT_EQ(rpc.finished->message(), "there is no connection available");
 }
 
+TEST_F(V3Lock, TheWriteThatLeavesTheQueueOutlastsAnOutage) {
+  wait_behind_another();
+  handler->on_cancel();
+  take<CancelCall>();
+  EXPECT_GT(take<V3Write>().timeout, Duration::seconds(3600));
+}
+
 TEST_F(V3Lock, AnyOtherClientWaitsThroughAShortOutageButNotThroughALongOne) {
   wait_behind_another();
   const ServiceState stalled{Freshness::kStalled, /*sends_away=*/true};
