@@ -258,7 +258,10 @@ class Node:
         return self.process.returncode
 
     def pause(self):
+        """Waits for the stop, because the other threads go on while the one that takes the signal waits for the disk."""
         self.process.send_signal(signal.SIGSTOP)
+        if self.alive():
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
