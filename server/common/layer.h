@@ -5,6 +5,7 @@
 // state that some command opened without its service would lose the service's writes.
 #pragma once
 
+#include <functional>
 #include <memory>
 #include <string_view>
 
@@ -28,6 +29,9 @@ struct RallySettings;
 struct StateHost;
 
 struct Layer {
+  /// Returns the value that a counter has after the jump.
+  using Jump = std::function<uint64_t(uint64_t)>;
+
   /// server/state/replicated_service.h
   std::unique_ptr<ReplicatedService> (*make_state)(const StateHost& host);
   /// server/node/requests/call_service.h
@@ -40,8 +44,8 @@ struct Layer {
   // These work on the rows of a state that is not open.
   /// The state is about to begin a new cluster, and may lack the latest writes of the old one.
   void (*mark_restored)(ClusterVersion version, storage::WriteBatch& batch);
-  /// Adds the rows that make the service's counters jump, like the revision (storage/mvcc/revision_gaps.h).
-  Status (*add_jump)(const storage::Engine& engine, int64_t unix_us, storage::WriteBatch& batch);
+  /// Adds the rows that make the service's counters jump, like the revision.
+  Status (*add_jump)(const storage::Engine& engine, const Jump& jump, storage::WriteBatch& batch);
   /// The tokens of the old cluster are no longer valid.
   Status (*mark_tokens_void)(ClusterVersion version, storage::Engine& engine);
   /// True if loading does not look at the row's value, so that the check of a backup need not keep it.

@@ -80,6 +80,14 @@ def without_jump(value: Any, before: int, after: int) -> Any:
     }
 
 
+def without_jumped_numbers(answers: dict[str, Any]) -> dict[str, Any]:
+    """A restore raises the v2 index and the number of the next attempt."""
+    answers["GET /keys/gone/a"]["body"].pop("index")
+    return {
+        question: answer for question, answer in answers.items() if question not in ("next attempt", "next v2 index")
+    }
+
+
 def answers_of(binary: str | None, archive: pathlib.Path) -> tuple[dict[str, Any], str]:
     """What the binary answers when it is started on that data, and its log."""
     cluster = Cluster(1, binary=binary)

@@ -9,7 +9,7 @@ import content
 import real_etcd
 from cluster import Cluster
 from command_line import Cli
-from make import answers_of
+from make import answers_of, without_jumped_numbers
 
 
 def of_data_alone(answers: dict[str, Any]) -> dict[str, Any]:
@@ -19,7 +19,9 @@ def of_data_alone(answers: dict[str, Any]) -> dict[str, Any]:
         if isinstance(answer, dict):
             answer.pop("header", None)
     return {
-        question: answer for question, answer in answers.items() if "member" not in question and "alarm" not in question
+        question: answer
+        for question, answer in without_jumped_numbers(answers).items()
+        if "member" not in question and "alarm" not in question
     }
 
 

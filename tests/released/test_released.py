@@ -10,7 +10,7 @@ import pathlib
 from typing import Any
 
 import pytest
-from make import HERE, answers_of, archives
+from make import HERE, answers_of, archives, without_jumped_numbers
 
 RELEASES = sorted(path for path in HERE.iterdir() if (path / "answers.json.xz").exists())
 HASH, HASH_KV = "/maintenance/hash {}", '/maintenance/hashkv {"revision": 0}'
@@ -30,6 +30,8 @@ def test_answers_are_those_of_the_release(archive: pathlib.Path) -> None:
         for answer in [*recorded.values(), *answers.values()]:
             if isinstance(answer, dict):
                 answer.get("header", {}).pop("cluster_id", None)
+        assert int(answers["next attempt"]) > int(recorded["next attempt"])
+        recorded, answers = without_jumped_numbers(recorded), without_jumped_numbers(answers)
         # The number of Hash includes the revision, which has jumped.
         answers[HASH]["hash"] = recorded.get(HASH, recorded[HASH_KV])["hash"]
     if HASH not in recorded:  # Before cluster version 6, HashKV gave the number that Hash still gives.

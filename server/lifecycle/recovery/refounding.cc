@@ -62,11 +62,14 @@ Status jump_if_planned(const storage::Engine& engine, const raft::Membership& fi
   if (!gap.is_ok()) return gap.status();
   log_info("the revision jumps, so that none is used twice",
            {{"saved_revision", gap->before}, {"revision", gap->after}});
+  const Layer::Jump jump = [&](uint64_t value) {
+    return mvcc::revision_after_jump(static_cast<int64_t>(value), info.jump_unix_us());
+  };
   v2::Tree tree;
   RALLY_RETURN_IF_ERROR(tree.load(engine));
-  tree.jump_to(mvcc::revision_after_jump(static_cast<int64_t>(tree.index()), info.jump_unix_us()));
+  tree.jump_to(jump(tree.index()));
   tree.collect_changes(batch);
-  return layer().add_jump(engine, info.jump_unix_us(), batch);
+  return layer().add_jump(engine, jump, batch);
 }
 
 }  // namespace

@@ -3,7 +3,6 @@
 #include "server/training/state/rally_state.h"
 #include "storage/auth/auth_row_keys.h"
 #include "storage/auth/auth_rows.pb.h"
-#include "storage/mvcc/revision_gaps.h"
 
 namespace rallypoint::server {
 
@@ -11,13 +10,13 @@ void mark_lighthouses_as_restored(ClusterVersion version, storage::WriteBatch& b
   if (version >= since::kLighthouses) batch.put(std::string(rendezvous::LighthouseBook::kRestoredRow), "");
 }
 
-Status add_attempt_jump(const storage::Engine& engine, int64_t unix_us, storage::WriteBatch& batch) {
+Status add_attempt_jump(const storage::Engine& engine, const Layer::Jump& jump, storage::WriteBatch& batch) {
   const auto row = engine.get(rendezvous::RunBook::kCountersRow);
   if (!row.is_ok()) return row.status();
   v1::Counters counters;
   if (!counters.ParseFromString(row->value_or("")))
     return Status::data_loss("the restored count of attempts is malformed");
-  counters.set_attempts(mvcc::revision_after_jump(static_cast<int64_t>(counters.attempts()), unix_us));
+  counters.set_attempts(jump(counters.attempts()));
   batch.put(std::string(rendezvous::RunBook::kCountersRow), counters.SerializeAsString());
   return Status::ok();
 }

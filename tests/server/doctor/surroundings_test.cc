@@ -42,9 +42,9 @@ TEST(Variables, PaddingIsRemovedWithAWarning) {
     EXPECT_THAT(parsed.warnings, ElementsAre(HasSubstr("ETCD_DATA_DIR is used without")));
   }
   const Options options =
-      parse_options({}, {"ETCD_NAME=a\r", "ETCD_INITIAL_CLUSTER=\"a=http://localhost:1\"\r",
-                         "ETCD_LOG_LEVEL=\"\"", "ETCD_DATA_DIR=\r", "ETCD_INITIAL_CLUSTER_STATE=existing\r",
-                         "RALLYPOINT_EXIT_WITH_PARENT='1'"})
+      parse_options(
+          {}, {"ETCD_NAME=a\r", "ETCD_INITIAL_CLUSTER=\"a=http://localhost:1\"\r", "ETCD_LOG_LEVEL=\"\"",
+               "ETCD_INITIAL_CLUSTER_STATE=existing\r", "RALLYPOINT_EXIT_WITH_PARENT='1'"})
           .options.value();
   EXPECT_EQ(options.data_dir, "./a.rallypoint");
   EXPECT_FALSE(options.initial_cluster_is_new);
@@ -62,9 +62,11 @@ TEST_F(Surroundings, PaddingStaysWhereAMemberDependsOnIt) {
 }
 
 TEST(Variables, NoneIsMisreadOrDroppedSilently) {
+  EXPECT_THAT(parse_options({}, {"ETCD_DATA_DIR=d # comment"}).warnings,
+              ElementsAre(HasSubstr("ETCD_DATA_DIR")));
   for (const char* entry :
-       {"ETCD_DATA_DIR=d # comment", "ETCD_DATA_DIR=~/d", "ETCD_DATA_DIR=${HOME}/d", "ETCD_DATA_DIR=\"d"})
-    EXPECT_THAT(parse_options({}, {entry}).warnings, ElementsAre(HasSubstr("ETCD_DATA_DIR"))) << entry;
+       {"ETCD_DATA_DIR=\r", "ETCD_DATA_DIR=~/d", "ETCD_DATA_DIR=${HOME}/d", "ETCD_DATA_DIR=\"d"})
+    EXPECT_THAT(parse_options({}, {entry}).error, HasSubstr("ETCD_DATA_DIR")) << entry;
   for (const char* entry : {"RALLYPOINT_PORT=2379", "ETCD_CLIENT_PORT_NUMBER=1"})
     EXPECT_EQ(parse_options({}, {entry}).warnings.size(), 1U) << entry;
   EXPECT_FALSE(parse_options({}, {"RALLYPOINT_EXIT_WITH_PARENT=please"}).options);

@@ -84,7 +84,8 @@ const Layer& layer() {
       .register_methods = [](RpcTable&, const RallySettings&) {},
       .listen = [](HttpServer&, const Options&) { return Status::ok(); },
       .mark_restored = [](ClusterVersion, storage::WriteBatch&) {},
-      .add_jump = [](const storage::Engine&, int64_t, storage::WriteBatch&) { return Status::ok(); },
+      .add_jump = [](const storage::Engine&, const Layer::Jump&,
+                     storage::WriteBatch&) { return Status::ok(); },
       .mark_tokens_void = [](ClusterVersion, storage::Engine&) { return Status::ok(); },
       .is_opaque_row = [](std::string_view) { return false; }};
   return kNone;
