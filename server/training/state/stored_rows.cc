@@ -10,7 +10,8 @@ void mark_lighthouses_as_restored(ClusterVersion version, storage::WriteBatch& b
   if (version >= since::kLighthouses) batch.put(std::string(rendezvous::LighthouseBook::kRestoredRow), "");
 }
 
-Status add_attempt_jump(const storage::Engine& engine, const Layer::Jump& jump, storage::WriteBatch& batch) {
+Status add_attempt_jump(const storage::Engine& engine, const std::function<uint64_t(uint64_t)>& jump,
+                        storage::WriteBatch& batch) {
   const auto row = engine.get(rendezvous::RunBook::kCountersRow);
   if (!row.is_ok()) return row.status();
   v1::Counters counters;
