@@ -94,6 +94,7 @@ struct SnapshotState {
     uint64_t next_offset = 0;  ///< handed to the log loop up to here
     uint64_t size = 0;
     uint64_t advanced_at = 0;  ///< the tick of the last piece
+    Bytes newest_piece;
   };
   std::optional<Incoming> incoming;
   uint64_t receptions = 0;               ///< the number of `incoming`

@@ -211,9 +211,12 @@ void on_install(CoreState& state, const Message& message, InstallSnapshot reques
   if (!same && incoming.has_value() && incoming->term == message.term && id < incoming->id) return;
   const uint64_t expected = same ? incoming->next_offset : 0;
   const bool begins = request.offset == 0;
-  if (!begins && request.offset != expected && !RALLY_PLANTED_BUG(kSnapshotIgnoresOffset))
+  // If writing a piece takes longer than the leader waits, writing each repetition would never end.
+  const bool is_repeated = same && request.size == incoming->size && request.offset + request.data.size() == expected &&
+                           request.data.view() == incoming->newest_piece.view();
+  if (is_repeated || (!begins && request.offset != expected && !RALLY_PLANTED_BUG(kSnapshotIgnoresOffset)))
     return state.send_when_durable(message.from, InstallSnapshotReply{id, expected, false, blank});
-  incoming = SnapshotState::Incoming{id, message.from, message.term, request.offset + request.data.size(), request.size, state.now};
+  incoming = SnapshotState::Incoming{id, message.from, message.term, request.offset + request.data.size(), request.size, state.now, request.data};
   if (begins) ++snapshots.receptions;
   const bool is_checked = request.last && state.config.checks_snapshots, last = request.last && !is_checked;
   if (is_checked) snapshots.checking = request.meta;

@@ -13,8 +13,8 @@
 // the next snapshot at once, and under steady writes so for ever (etcd#4055).
 //
 // Several pieces are under way to a follower at a time. Its offset says what comes next after a lost message, so a
-// transfer goes on where it stopped unless one side has restarted. A piece at offset 0
-// always begins anew: two snapshots of the same point, by two leaders, need not be equal byte for byte. While
+// transfer goes on where it stopped unless one side has restarted. Two snapshots of the same point need not be
+// equal byte for byte, so a piece at offset 0 begins anew, unless it equals all that has arrived. While
 // the last piece is with the log loop the follower takes no appends and does not campaign, since its log is
 // about to be replaced.
 //

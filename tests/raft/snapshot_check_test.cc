@@ -71,6 +71,16 @@ TEST_F(SnapshotCheck, ItIsInstalledOnlyAfterTheCheckHoweverLongThatTakes) {
   EXPECT_TRUE(is_installed() && replies_.back().installed);
 }
 
+TEST_F(SnapshotCheck, ARepeatedFirstPieceIsWrittenOnceButADifferentOneBeginsAnew) {
+  for (int i = 0; i < 3; ++i) receive_piece(0);
+  EXPECT_EQ(chunks_.size(), 1U);
+  ASSERT_EQ(replies_.size(), 3U);
+  EXPECT_EQ(replies_.back().next_offset, 1U);
+  receive(InstallSnapshot{meta_, 0, Bytes::copy_of("y"), false, 2});
+  ASSERT_EQ(chunks_.size(), 2U);
+  EXPECT_EQ(chunks_.back().data.view(), "y");
+}
+
 TEST_F(SnapshotCheck, ARefusedOneBeginsAgainAfterAPause) {
   const uint64_t refused = receive_all();
   decide(refused, false);
