@@ -1,6 +1,6 @@
 // The rights of users, which are merged from their roles when a check first needs them. So a change of a role
-// costs nothing for the users who hold it. Users with the same roles share the result. After
-// grants, only the new permissions are added to the user's last rights.
+// costs nothing for the users who hold it. Users with the same roles share the result. After grants, only
+// the new permissions are added to the user's last rights.
 //
 // Thread safe, because all copies of a Policy share both classes. Private to storage/auth.
 #pragma once
@@ -14,7 +14,7 @@
 
 namespace rallypoint::auth {
 
-/// The last rights of one user. They hold for as long as no role changes, and it holds the same ones.
+/// The last rights of one user. They are valid until a role or the user's set of roles changes.
 struct RightsMemo {
   std::mutex mutex;
   Policy::Roles roles;

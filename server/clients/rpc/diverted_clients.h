@@ -1,4 +1,4 @@
-// DivertedClients lists the addresses whose next gRPC connections a member greets late.
+// DivertedClients lists the addresses whose next gRPC connections get the member's SETTINGS frame late.
 //
 // etcd's Go client takes its endpoints in turn, and opens a failed stream of renewals again after 0.5 s. With
 // two endpoints, a login or any other call in that pause gives the turn back to the same member, until the
@@ -28,7 +28,7 @@ class DivertedClients {
     std::erase_if(until_, [&](const auto& entry) { return entry.second <= now; });
     until_[address] = now + kDelay;
   }
-  /// Returns the time at which a new connection from this address is greeted. It may be in the past.
+  /// Returns the time at which a new connection from this address gets the settings. It may be in the past.
   [[nodiscard]] Instant greeting_time(const std::string& address) const {
     const std::scoped_lock lock(mutex_);
     const auto found = until_.find(address);

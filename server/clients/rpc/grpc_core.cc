@@ -81,7 +81,7 @@ int GrpcCore::begin_headers(int32_t stream) {
   const nghttp2_extpri interleaved{.urgency = NGHTTP2_EXTPRI_DEFAULT_URGENCY, .inc = 1};
   nghttp2_session_change_extpri_stream_priority(session_, stream, &interleaved, /*ignore_client_signal=*/1);
 #endif
-  greets_at_ = Instant();  // The Go client waits for the greeting, so this is another one.
+  greets_at_ = Instant();  // The Go client sends no request before our settings, so this is another client.
   head_.clear();
   auto call = std::make_unique<GrpcCall>(*this, stream);
   nghttp2_session_set_stream_user_data(session_, stream, call.get());
