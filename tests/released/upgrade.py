@@ -205,8 +205,8 @@ class Upgrade:
         node.terminate()
         self.start_as(node, self.old)
         node.wait_ended_by_itself(30)
-        # Release 0.4.0 finds the marker of the later version first.
-        refusals = ("use the release that wrote it", "has a database in place of the marker")
+        # Release 0.5.0 finds the marker of the later version first.
+        refusals = ("use the release that wrote it", "was the marker that stops etcd")
         assert any(text in node.log_tail() for text in refusals), node.log_tail()
         self.start_as(node, self.new)
         node.wait_healthy()
