@@ -134,7 +134,10 @@ class Watchers:
     def cut_off_member(self, client: Client) -> None:
         for node in client.cluster.others(client.node):
             node.pause()
-        self._exchange_until("streams that are sent away", lambda: self._count_ended() == len(self.streams))
+        try:
+            self._exchange_until("streams that are sent away", lambda: self._count_ended() == len(self.streams))
+        except CallFailed as failure:
+            raise CallFailed(f"{failure}; {self._count_ended()} have ended\n{client.node.log_tail()}") from failure
 
 
 def move_leader(client: Client, to: Node) -> None:
