@@ -119,8 +119,9 @@ void rename_process(std::string_view name) {
     ::pthread_sigmask(SIG_SETMASK, &owners_blocked_signals, nullptr);
   });
   // A SIGKILL for the owner's name, command line or process group must miss the guard. The program stays in that group.
+  // The guard also leaves the session. Otherwise the program's end could orphan that group, and Linux would send it SIGHUP.
   rename_process("lock-guard");
-  ::setpgid(0, 0);
+  ::setsid();
   write_number(reports, program);
 
   sigset_t child_ended;

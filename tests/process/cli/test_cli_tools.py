@@ -82,6 +82,18 @@ def test_all_processes_of_the_command_end_with_a_killed_lock(cli: Cli, victim: s
     assert holder.returncode == (137 if victim == "guard" else -9)
 
 
+def test_the_end_of_a_locked_command_signals_nobody_else(cli: Cli) -> None:
+    """A service's process group has no parent in its session. Here it also has a stopped process."""
+    command = "until [ $(cut -d ' ' -f 5 /proc/$PPID/stat) = $PPID ]; do sleep 0.01; done"
+    script = """sleep 400 >&- & kill -STOP $!; until grep -q stopped /proc/$!/status; do sleep 0.01; done
+        "$@"; grep State /proc/$!/status; kill -KILL $!"""
+    lock = [cli.program, f"--endpoints={cli.endpoints}", "lock", "quiet", "--", "sh", "-c", command]
+    done = subprocess.run(
+        ["sh", "-c", script, "sh", *lock], stdout=subprocess.PIPE, start_new_session=True, timeout=30, check=True
+    )
+    assert b"stopped" in done.stdout
+
+
 def test_a_stopped_command_keeps_the_lock_while_it_cleans_up(cli: Cli, start: Start) -> None:
     script = "trap 'echo cleaning; read line; exit 7' TERM; sh -c 'echo started; exec sleep 40' & wait"
     holder = start(cli, "lock", "clean", "--kill-after=0", "--", "sh", "-c", script)
