@@ -38,15 +38,16 @@ inline uint64_t counted_cause_bytes(const v1::JobEvent& event) {
 }
 
 inline uint64_t counted_bytes(const v1::Run& run) {
-  return kMainRowBytes + run.id().size() + run.job_key().size() + run.dialect().size() +
-         run.config().ByteSizeLong();
+  return kMainRowBytes + run.id().size() + run.job_key().size() + run.command_key().size() +
+         run.dialect().size() + run.config().ByteSizeLong();
 }
 
 inline uint64_t counted_bytes(const v1::Member& node) {
   return kNodeRowBytes + node.run().size() + node.node().ByteSizeLong() + node.health_reason().size() +
          node.facts().ByteSizeLong() + node.predecessor().size() + node.challenger().ByteSizeLong() +
          node.challenger_facts().ByteSizeLong() + node.wanted().ByteSizeLong() + node.traits().host().size() +
-         node.challenger_traits().host().size() + node.promise_reason().size() +
+         node.challenger_traits().host().size() + node.traits().sort_name().size() +
+         node.challenger_traits().sort_name().size() + node.promise_reason().size() +
          sizeof(int64_t) * static_cast<uint64_t>(node.failures_us_size());
 }
 

@@ -39,6 +39,7 @@ enum class rallypoint::service::Kind : uint32_t {
   kPreviewDrain = 117,
   kHold = 118,
   kResume = 119,
+  kCanSave = 120,
   kStoreCall = 200,
   kListStores = 201,
   kSubmit = 300,
@@ -98,6 +99,7 @@ Status validate(const v1::NoticeRequest& request);
 Status validate(const v1::SaveRequest& request);
 Status validate(const v1::AgreeRequest& request);
 Status validate(const v1::ConfirmRequest& request);
+Status validate(const v1::CanSaveRequest& request);
 // run/drains.cc
 Status validate(const v1::SetDrainRequest& request);
 Status validate(const v1::ListDrainsRequest& request);
@@ -182,6 +184,9 @@ inline constexpr std::tuple kMethods{
     write_row<v1::ConfirmRequest, v1::ConfirmResponse>(
         Kind::kConfirm, "/rallypoint.v1.Rendezvous/Confirm", "/rendezvous/confirm", Handler::kRuns,
         Rights::kWriteRun, Logged::kAlways, Answered::kHeld, since::kPlannedMoves, Demand::kNothing, Kept::kFlat),
+    write_row<v1::CanSaveRequest, v1::RunResponse>(
+        Kind::kCanSave, "/rallypoint.v1.Rendezvous/CanSave", "/rendezvous/can-save", Handler::kRuns,
+        Rights::kWriteRun, Logged::kAlways, Answered::kAtOnce, since::kConfirmedSaves, Demand::kNothing, Kept::kRun),
     write_row<v1::SetDrainRequest, v1::SetDrainResponse>(
         Kind::kSetDrain, "/rallypoint.v1.Drains/Set", "/drains/set", Handler::kRuns,
         Rights::kRoot, Logged::kAlways, Answered::kAtOnce, since::kPlannedMoves, Demand::kNothing, Kept::kOwnSize),

@@ -54,6 +54,8 @@ constexpr std::pair<Reason, std::string_view> kRemedies[] = {
      "Check {0}user and the password. root can set a new one with `rallypoint user passwd`. If root "
      "cannot log in, write a password into DATA_DIR/new-root-password and restart that member."},
     {Reason::kInvalidAuthToken, "The token has expired or belongs to another cluster. Log in with {0}user=NAME."},
+    {Reason::kJobTokenNeeded,
+     "The job's agents print it at their start; pass it in {0}token. The job's user needs none on a node of the job."},
     {Reason::kPermissionDenied,
      "No role of this user allows it. See `rallypoint user get NAME --detail`."},
     {Reason::kNoRootUser, "Create it first: rallypoint user add root"},

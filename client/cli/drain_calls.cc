@@ -47,9 +47,4 @@ Outcome failed_or_too_old(const Context& c, const Status& status, std::string_vi
   return {kExitError, needs.empty() ? status.message() : fmt::format("{}{}", command, needs), kUpgrade};
 }
 
-void warn_of_assumed_save(Context& c, const std::string& job) {
-  c.err << "Warning: the save of job " << visible(job)
-        << " is only assumed, because a worker did not call job.saved().\n";
-}
-
 }  // namespace rallypoint::client::cli

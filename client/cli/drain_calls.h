@@ -23,7 +23,4 @@ Outcome take_node_names(Context& c, std::string_view command);
 /// As Context::failed(), and explains that the member or the cluster is too old for the command.
 Outcome failed_or_too_old(const Context& c, const Status& status, std::string_view command);
 
-/// Warns on stderr, because scripts read the sentences on stdout.
-void warn_of_assumed_save(Context& c, const std::string& job);
-
 }  // namespace rallypoint::client::cli

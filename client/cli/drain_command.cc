@@ -39,7 +39,7 @@ struct JobMove {
   uint64_t round = 0;  ///< the last one in which it had a seat there
   bool has_left = false;
   bool has_saved = false;  ///< This and the next two are set when it has left.
-  bool is_save_assumed = false;
+  bool is_save_unconfirmed = false;
   std::string cause;
 };
 
@@ -84,10 +84,14 @@ bool lacks_nodes(const DrainPlan::Use& use) {
   return !keeps_its_round(use) && use.remaining() < use.min_nodes();
 }
 
-Words jobs_that_lack_nodes(const DrainPlan& plan) {
+bool loses_work(const DrainPlan::Use& use) {
+  return use.nodes() != 0 && use.seated() != 0 && !use.saves();
+}
+
+Words jobs_with(bool (*has_it)(const DrainPlan::Use&), const DrainPlan& plan) {
   Words jobs;
   for (const DrainPlan::Use& use : plan.uses())
-    if (lacks_nodes(use)) jobs.push_back(use.run());
+    if (has_it(use)) jobs.push_back(use.run());
   return jobs;
 }
 
@@ -106,9 +110,10 @@ std::string drain_effect_text(const DrainPlan::Use& use) {
 void print_drain_plan(const Context& c, std::ostream& out, const DrainPlan& plan) {
   Table table{{"JOB", "SEATS THERE", "EFFECT"}, {}};
   for (const DrainPlan::Use& use : plan.uses())
-    table.rows.push_back({shown(use.run(), 256), std::to_string(use.seated()), drain_effect_text(use)});
+    table.rows.push_back({shown(use.run(), 256), std::to_string(use.seated()),
+                          drain_effect_text(use) + (loses_work(use) ? "; NOT KNOWN TO SAVE" : "")});
   if (!table.rows.empty()) out << columns(table, c.printer.width);
-  if (!jobs_that_lack_nodes(plan).empty())
+  if (!jobs_with(lacks_nodes, plan).empty())
     out << "A job that lacks nodes waits for others. Its remaining agents give up after join_timeout;\n"
            "drained agents wait without a limit.\n";
   for (const std::string& node : plan.unused())
@@ -116,10 +121,12 @@ void print_drain_plan(const Context& c, std::ostream& out, const DrainPlan& plan
   out.flush();
 }
 
-/// Asks if a job would lack nodes, or if a name may be mistyped. Nodes that are drained already raise no
-/// doubt, so the same command can wait again after a timeout.
+/// Asks if a job would lack nodes or lose work, or if a name may be mistyped. Nodes that are drained already
+/// raise no doubt, so the same command can wait again after a timeout.
 Outcome confirm_drain(Context& c, const DrainOptions& options, const DrainPlan& plan) {
-  if (options.yes || (plan.unused().empty() && jobs_that_lack_nodes(plan).empty())) return {};
+  if (options.yes ||
+      (plan.unused().empty() && jobs_with(lacks_nodes, plan).empty() && jobs_with(loses_work, plan).empty()))
+    return {};
   const auto drains = list_drains(c.session());
   if (!drains.is_ok()) return c.failed(drains.status());
   Words fresh = c.arguments;
@@ -135,11 +142,17 @@ Outcome confirm_drain(Context& c, const DrainOptions& options, const DrainPlan& 
     doubts.push_back("no job has an agent on " + some_names(idle));
     hint = fmt::format("{} If the name is right, add --allow-idle.", kShowNodeNames);
   }
-  if (const Words jobs = jobs_that_lack_nodes(*change); !jobs.empty()) {
+  if (const Words jobs = jobs_with(lacks_nodes, *change); !jobs.empty()) {
     doubts.push_back(
         fmt::format("{} {} would lack nodes", jobs.size() == 1 ? "job" : "jobs", some_names(jobs)));
     // --yes would also accept a mistyped name, so that hint comes first.
     if (hint.empty()) hint = "Start a spare agent first, or add --yes to drain all the same.";
+  }
+  if (const Words jobs = jobs_with(loses_work, *change); !jobs.empty()) {
+    doubts.push_back(fmt::format("{} {} would restart without a save", jobs.size() == 1 ? "job" : "jobs",
+                                 some_names(jobs)));
+    if (hint.empty())
+      hint = "Not all workers have called job.should_save() in this round. Add --yes to drain all the same.";
   }
   if (doubts.empty()) return {};
   const std::string doubt = fmt::format("{}", fmt::join(doubts, ", and "));
@@ -179,11 +192,15 @@ void note_seats(const DrainPlan& plan, DrainResult& result) {
 void print_job_move(Context& c, const std::string& job, const JobMove& move) {
   if (move.has_saved)
     fmt::print(c.out, "Job {} has moved off the drained nodes. All its workers saved first.\n", visible(job));
+  else if (move.is_save_unconfirmed)
+    fmt::print(c.out,
+               "Job {} has moved off the drained nodes. A worker did not confirm its save, so check the "
+               "checkpoint.\n",
+               visible(job));
   else
     fmt::print(c.out, "Job {} has moved off the drained nodes without a planned save{}{}\n", visible(job),
                move.cause.empty() ? "." : ": ", visible(move.cause));
   c.out.flush();
-  if (move.is_save_assumed) warn_of_assumed_save(c, job);
 }
 
 /// Reports the jobs that have left since the last call. Returns what is still awaited, or an empty text.
@@ -201,7 +218,7 @@ Result<std::string> follow_moves(Context& c, DrainResult& result) {
     move.has_left = true;
     move.cause = *cause;
     move.has_saved = known_texts::is_move_after_save(*cause);
-    move.is_save_assumed = known_texts::is_move_after_assumed_save(*cause);
+    move.is_save_unconfirmed = known_texts::is_move_after_unconfirmed_save(*cause);
     if (!c.printer.is_json()) print_job_move(c, job, move);
   }
   // Without its drain, a node would be awaited for ever, or be called free although it can get a seat.
@@ -250,13 +267,13 @@ std::string json_names(const Words& names) {
 
 void print_drain_json(Context& c, const DrainPlan& plan, const std::optional<DrainResult>& result) {
   fmt::print(c.out, R"({{"plan":{},"lacking_nodes":{})", rally_json(plan),
-             json_names(jobs_that_lack_nodes(plan)));
+             json_names(jobs_with(lacks_nodes, plan)));
   if (result) {
     Words jobs;
     for (const auto& [job, move] : result->moves)
       jobs.push_back(fmt::format(R"({{"job":{},"round":"{}","left":{},"saved":{},"assumed":{},"cause":{}}})",
                                  json_quoted(job), move.round, move.has_left, move.has_saved,
-                                 move.is_save_assumed, json_quoted(move.cause)));
+                                 move.is_save_unconfirmed, json_quoted(move.cause)));
     fmt::print(c.out, R"(,"result":{{"changed":{},"free":{},"jobs":[{}]}})", json_names(result->changed),
                result->is_free, fmt::join(jobs, ","));
   }
@@ -307,7 +324,7 @@ Run declare_node_drain(CLI::App& app) {
   add_text(app, "--reason", options->reason, "The reason, which `node list` and the console show.");
   app.add_flag("--dry-run", options->dry_run, "Only show what would happen to each job.");
   app.add_flag("--allow-idle", options->allow_idle, "Do not ask about a name that no agent has.");
-  app.add_flag("--yes", options->yes, "Do not ask, even if a job would lack nodes.");
+  app.add_flag("--yes", options->yes, "Do not ask, even if a job would lack nodes or cannot save.");
   app.add_flag("--no-wait", options->no_wait, "Do not wait for the jobs to leave.");
   add_duration(app, "--timeout", options->timeout,
                "Fail if the jobs have not left after this time. The nodes stay drained. [no limit]");
@@ -320,8 +337,8 @@ std::vector<Command> drain_commands() {
   return {
       {kDrainCommand, "<node>...", "Moves all jobs off nodes, and keeps them off.",
        "It shows what happens to each job, waits until no job has a seat on the nodes, and says which jobs "
-       "saved first. It asks if a job would lack nodes, or if no agent has one of the names. Without a "
-       "terminal it then changes nothing, and exits with 1.",
+       "saved first. It asks if a job would lack nodes or cannot save, or if no agent has one of the names. "
+       "Without a terminal it then changes nothing, and exits with 1.",
        "rallypoint node drain gpu-07 --reason='replace a fan'\n"
        "rallypoint node drain gpu-07 gpu-08 --dry-run\n"
        "rallypoint node drain gpu-07 --allow-idle --timeout=15m   # in a script",

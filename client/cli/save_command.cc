@@ -2,6 +2,8 @@
 #include <fmt/format.h>
 #include <fmt/ostream.h>
 
+#include <algorithm>
+
 #include "client/cli/drain_calls.h"
 #include "client/cli/job_calls.h"
 #include "client/cli/options.h"
@@ -49,6 +51,9 @@ Outcome await_save(Context& c, v1::Run& run) {
   const auto end = poll_cluster(c, {}, [&] { return follow_save(c.session(), number, run); });
   if (!end.is_ok()) return c.failed(end.status(), "the save was asked for, but its outcome is not known");
   if (*end != Polled::kDone) return {kExitInterrupted, "the wait was interrupted", "The save goes on."};
+  if (run.save().assumed_number() >= std::max(number, run.save().saved_number()))
+    return {kExitError, "the save is not confirmed, because a worker did not call job.saved()",
+            "The script must call job.saved() when its checkpoint is complete."};
   if (run.save().saved_number() < number)
     return {kExitError, "the save was called off: " + visible(save_failure_text(run, round)), {}};
   return {};
@@ -80,9 +85,6 @@ Outcome save_job(Context& c, const SaveOptions& options) {
   } else if (outcome.code == kExitOk) {
     fmt::print(c.out, "All workers of job {} {}.\n", visible(request.run()),
                options.no_wait ? "are asked to save" : "have saved");
-    const v1::SaveState& save = response.run().save();
-    if (!options.no_wait && save.assumed_number() >= save.saved_number())
-      warn_of_assumed_save(c, request.run());
   }
   return outcome;
 }
@@ -100,8 +102,7 @@ std::vector<Command> save_commands() {
   return {
       {"job save", "<job>", "Asks all workers of a job for a checkpoint.",
        "The script must call job.should_save() in each step. All workers save at one step, and then go on. "
-       "The exit code is 1 if the save is called off. It warns if the save is only assumed, because a worker "
-       "did not call job.saved().",
+       "The exit code is 0 only if each worker has confirmed its save with job.saved().",
        "rallypoint job save train-7 --reason='before the network test'", declare_job_save, "Jobs"}};
 }
 

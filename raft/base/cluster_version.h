@@ -27,7 +27,7 @@ enum class ClusterVersion : uint32_t {
   k6 = 6,  ///< rows without unknown fields, a limit for the nodes of a run, keys that outlast their job
   k7 = 7,  ///< a member's --compat in its commands, full and damaged disks, holds, interrupted rounds
   k8 = 8,  ///< runs that stay while they hold a round back, renewals that the leader answers, assumed saves
-  k9 = 9,  ///< gaps in the revisions, a marker that nobody can copy
+  k9 = 9,  ///< gaps in the revisions, a marker that nobody can copy, jobs that are their command
 };
 
 inline constexpr ClusterVersion kNewestClusterVersion = ClusterVersion::k9;
@@ -141,6 +141,14 @@ inline constexpr ClusterVersion kRefoundedRounds = ClusterVersion::k7;
 /// A run records that a save is only assumed, and repeats it if it was not agreed on for the move that
 /// follows.
 inline constexpr ClusterVersion kAssumedSaves = ClusterVersion::k8;
+/// Only a confirmed save counts as saved, and agents report whether their workers can save.
+inline constexpr ClusterVersion kConfirmedSaves = ClusterVersion::k9;
+/// A run keeps the key of its command, and shows no key. After a success, that command must fill the run.
+inline constexpr ClusterVersion kCommandKeys = ClusterVersion::k9;
+/// Neither the closing of a run nor the loss of a round with on_lost=peers hands a rank on.
+inline constexpr ClusterVersion kKeptRanks = ClusterVersion::k9;
+/// A node may be ranked by another text than its name.
+inline constexpr ClusterVersion kSortNames = ClusterVersion::k9;
 
 // Causes and blame
 /// A round records how it ended, and later reports may correct that.
@@ -155,6 +163,8 @@ inline constexpr ClusterVersion kBlame = ClusterVersion::k5;
 inline constexpr ClusterVersion kEarlyExitVerdicts = ClusterVersion::k6;
 /// Verdicts allow for waits that the workers cannot show.
 inline constexpr ClusterVersion kNcclVerdicts = ClusterVersion::k6;
+/// A process that outlasts the end of all scripts is named, and no round follows it.
+inline constexpr ClusterVersion kEndedScripts = ClusterVersion::k9;
 /// A run ends after too many rounds without a step.
 inline constexpr ClusterVersion kRoundsWithoutStep = ClusterVersion::k6;
 /// The state machine refuses a worker's failure without a round.

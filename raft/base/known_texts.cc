@@ -192,11 +192,13 @@ bool matters_to_restore(std::string_view warning) {
 }
 
 bool is_move_after_save(std::string_view cause) {
-  return is_move_with_outcome(cause, "; all workers saved first") || is_move_after_assumed_save(cause);
+  return is_move_with_outcome(cause, "; all workers saved first");
 }
 
-bool is_move_after_assumed_save(std::string_view cause) {
-  return is_move_with_outcome(cause, "; the save is assumed, because a worker did not call job.saved()");
+bool is_move_after_unconfirmed_save(std::string_view cause) {
+  return is_move_with_outcome(cause,
+                              "; the save is not confirmed, because a worker did not call job.saved()") ||
+         is_move_with_outcome(cause, "; the save is assumed, because a worker did not call job.saved()");
 }
 
 bool is_end_of_round(std::string_view save_failure) {

@@ -45,10 +45,10 @@ bool matters_to_restore(std::string_view warning);
 
 // ---- Replicated records
 
-/// True for the cause of a round that a move has ended after a save of all workers, which may be assumed.
+/// True for the cause of a round that a move has ended after all workers had confirmed their save.
 bool is_move_after_save(std::string_view cause);
-/// True for such a cause if the save is assumed.
-bool is_move_after_assumed_save(std::string_view cause);
+/// True for the cause of a move after a save that a worker has not confirmed.
+bool is_move_after_unconfirmed_save(std::string_view cause);
 /// True for the failure of a save that the end of its round has called off.
 bool is_end_of_round(std::string_view save_failure);
 /// True for the cause of a job that was cancelled without one.

@@ -54,6 +54,8 @@
   ROW(kNotCurrent, "NOT_CURRENT", "The member lacks recent writes or a leader, so another member should get the call.") \
   ROW(kClusterVersionTooLow, "CLUSTER_VERSION_TOO_LOW", "The method or a field needs a newer cluster version.") \
   ROW(kRunClosed, "RUN_CLOSED", "The run was closed.") \
+  ROW(kOtherJob, "OTHER_JOB", "The run belongs to a job with another key.") \
+  ROW(kJobTokenNeeded, "JOB_TOKEN_NEEDED", "The member is embedded in a job, and the call lacks that job's token.") \
   ROW(kRoundOver, "ROUND_OVER", "The round has ended, or the node has no seat in it.") \
   ROW(kAttemptOver, "ATTEMPT_OVER", "The attempt has ended, or none is under way.") \
   ROW(kStoreFull, "STORE_FULL", "The worker store has no room for the write.") \

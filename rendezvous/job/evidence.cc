@@ -117,14 +117,15 @@ v1::NodeEvidence trimmed_evidence(v1::NodeEvidence evidence, uint32_t stack_byte
   return evidence;
 }
 
-bool clear_version_6_fields(v1::NodeEvidence& evidence) {
-  bool had_any = false;
+bool clear_newer_fields(v1::NodeEvidence& evidence, ClusterVersion version) {
+  const size_t bytes = evidence.ByteSizeLong();
   for (v1::WorkerEvidence& worker : *evidence.mutable_workers()) {
-    had_any = had_any || !worker.exception().empty() || worker.is_starting();
+    if (version < since::kEndedScripts) worker.clear_has_ended();
+    if (version >= since::kNcclVerdicts) continue;
     worker.clear_exception();
     worker.clear_is_starting();
   }
-  return had_any;
+  return evidence.ByteSizeLong() != bytes;
 }
 
 void group_stacks(const v1::Round& round, const EvidenceBySeat& evidence, v1::Diagnosis& diagnosis) {

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "raft/base/cluster_version.h"
 #include "raft/base/status.h"
 #include "rendezvous/job/verdict.h"
 
@@ -24,8 +25,8 @@ Status check_ranks(const v1::NodeEvidence& evidence, const v1::Seat& seat);
 /// The evidence as it is kept, with long texts cut.
 [[nodiscard]] v1::NodeEvidence trimmed_evidence(v1::NodeEvidence evidence, uint32_t stack_bytes_max);
 
-/// Clears what cluster version 5 does not keep. Returns whether there was any of it.
-bool clear_version_6_fields(v1::NodeEvidence& evidence);
+/// Clears the fields that this cluster version does not have. True if there were any.
+bool clear_newer_fields(v1::NodeEvidence& evidence, ClusterVersion version);
 
 /// Sets the stacks of `diagnosis`, grouped by equal text. Its verdict must be set.
 void group_stacks(const v1::Round& round, const EvidenceBySeat& evidence, v1::Diagnosis& diagnosis);

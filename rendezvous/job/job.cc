@@ -438,6 +438,7 @@ bool Job::loaded() {
   return events_.size() <= row_.events() && !events_.empty() && events_.back().number() == row_.events();
 }
 void Job::drop_newer_fields() {
+  diagnosis_.drop_newer_fields(world_.version);
   if (world_.version < since::kSlowRanks) {
     samples_.clear();
     rounds_.drop_slow_ranks();
@@ -449,7 +450,6 @@ void Job::drop_newer_fields() {
     world_.rows.put(row_key(row_.id()), row_.SerializeAsString());
   }
   if (world_.version < since::kCountedSteps) {
-    diagnosis_.drop_version_6_fields();
     rounds_.drop_version_6_fields();
     counts_.clear();
   }

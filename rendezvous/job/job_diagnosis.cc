@@ -173,11 +173,11 @@ void JobDiagnosis::clear() {
   while (!kept_.empty()) drop_oldest();
 }
 
-void JobDiagnosis::drop_version_6_fields() {
+void JobDiagnosis::drop_newer_fields(ClusterVersion version) {
   for (auto& [seat, node] : evidence_) {
     yield_point();
     const size_t bytes = node.ByteSizeLong();
-    if (!clear_version_6_fields(node)) continue;
+    if (!clear_newer_fields(node, version)) continue;
     evidence_bytes_ -= bytes - node.ByteSizeLong();
     rows_.put(key('v', seat), node.SerializeAsString());
   }

@@ -62,7 +62,7 @@ class JobDiagnosis {
   /// Deletes all rows.
   void clear();
   /// For a downgrade to cluster version 5.
-  void drop_version_6_fields();
+  void drop_newer_fields(ClusterVersion version);
 
   // ---- Answers
   /// 0 = none is open.

@@ -1,6 +1,7 @@
 // Job: when the workers are taken to hang, from cluster version 5 on. An inquiry begins when an agent
 // suspects a hang, or when hang_ms or stall_ms has passed. Only those two limits end a round.
 #include <algorithm>
+#include <utility>
 
 #include "raft/base/reason.h"
 #include "rendezvous/job/evidence.h"
@@ -103,7 +104,7 @@ Answer Job::take_evidence(const v1::EvidenceRequest& request, const Moment& mome
     // A worker that moves without making a step must not put off hang_ms. Its node's evidence becomes empty.
     const uint32_t seat = run.find_seat(request.node(), row_.round()).value().seat.group_rank();
     v1::NodeEvidence evidence = request.evidence();
-    if (world_.version < since::kNcclVerdicts) clear_version_6_fields(evidence);
+    clear_newer_fields(evidence, world_.version);
     diagnosis_.add_evidence(run, seat, std::move(evidence), moment.now);
   }
   return evidence_answer(changes);
@@ -118,6 +119,11 @@ void Job::dismiss_suspicion(const Moment& moment) {
 
 int64_t Job::stall_deadline(const Run& run, int64_t since_us) const {
   const int64_t stall_ms = run.row().config().stall_ms();
+  // A script that has ended makes no steps, so hang_ms says nothing about it.
+  if (const v1::Diagnosis* suspected = diagnosis_.suspicion();
+      world_.version >= since::kEndedScripts && suspected != nullptr &&
+      suspected->verdict().kind() == v1::Verdict::ENDED)
+    return stall_ms == 0 ? 0 : since_us + stall_ms * 1000;
   const bool is_covered = row_.hang_ms() != 0 && progress_.longest_stalled().has_value();
   return stall_ms == 0 || is_covered ? 0 : std::max(since_us, row_.hang_from_us()) + stall_ms * 1000;
 }
@@ -180,6 +186,7 @@ std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, 
   const int64_t now_us = moment.now.us;
   const Judgement judged =
       diagnosis_.judge(run, is_overdue ? step_evidence(run, moment) : StepEvidence(), world_.version);
+  if (judged.verdict.kind() == v1::Verdict::ENDED && std::exchange(is_overdue, false)) excuse(now_us);
   int64_t since_us = std::max(now_us - judged.stalled_ms.value_or(0) * 1000, run.round()->began_us());
   since_us = std::max(since_us, progress_.steps().last_step_us);
   if (is_overdue) since_us = progress_.longest_stalled()->since_us;
@@ -194,8 +201,9 @@ std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, 
   excuse(now_us);  // The deadline must not stay due until the run has acted.
   std::string reason = (is_overdue ? "no step for " : "no progress for ") + seconds_text(now_us - since_us);
   if (!is_overdue && world_.version >= since::kPlainTexts)
-    reason += judged.is_starting ? " during the start; raise stall_timeout if the start takes longer"
-                                 : " (stall_timeout)";
+    reason += judged.is_starting && judged.verdict.kind() != v1::Verdict::ENDED
+                  ? " during the start; raise stall_timeout if the start takes longer"
+                  : " (stall_timeout)";
   return Hang{row_.id(), judged.verdict.node(), reason, row_.round(), judged.verdict};
 }
 

@@ -70,6 +70,9 @@ class HangJudge {
   }
 
   [[nodiscard]] v1::Verdict verdict(const StepEvidence& steps) const {
+    if (const RankList lingering = lingering_ranks(); !lingering.empty())
+      return name(v1::Verdict::ENDED, lingering,
+                  "the script has ended on all ranks, but this process does not exit");
     v1::Verdict found = verdict_by_waits();
     if (!names_node(found) && !raisers_.empty())
       found.set_text(shortened(found.text() + "; rank " + std::to_string(raisers_.front()) + " has raised " +
@@ -173,7 +176,7 @@ class HangJudge {
         enter(operation.group(), operation.sequence());
         groups[operation.group()]->operations.emplace_back(worker.rank(), &operation);
       }
-      rank.waits = is_blocked && rank.stands();
+      rank.waits = is_blocked && rank.stands() && !worker.has_ended();
     }
   }
 
@@ -261,6 +264,18 @@ class HangJudge {
       late_.push_back(number);
     else
       (state == WorkerFacts::SILENT ? silent_ : unseen_).push_back(number);
+  }
+
+  /// If all scripts have ended: the ranks of one node whose processes still live.
+  [[nodiscard]] RankList lingering_ranks() const {
+    RankList lingering;
+    for (uint32_t number = 0; number < ranks_.size(); ++number) {
+      const Rank& rank = ranks_[number];
+      if (rank.state() == WorkerFacts::EXITED) continue;
+      if (rank.facts == nullptr || !rank.facts->has_ended()) return {};
+      if (lingering.empty() || &seat_of(number) == &seat_of(lingering.front())) lingering.push_back(number);
+    }
+    return lingering;
   }
 
   [[nodiscard]] v1::Verdict verdict_by_waits() const {

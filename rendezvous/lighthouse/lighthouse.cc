@@ -37,6 +37,25 @@ Status Lighthouse::heartbeat(const std::string& replica_id, const QuorumSettings
   return Status::ok();
 }
 
+void Lighthouse::exchange_store_ports(const v1::HeartbeatRequest& request, Instant now,
+                                      v1::HeartbeatResponse& response) {
+  constexpr Duration kListedFor = Duration::seconds(10);
+  // A group that has restarted is listed twice for a while.
+  constexpr size_t kStorePortsMax = 4 * LighthouseLimits::kReplicasMax;
+  std::erase_if(store_ports_, [now](const auto& listed) { return listed.second <= now; });
+  const std::string& own = request.store_port();
+  if (!own.empty() && (store_ports_.size() < kStorePortsMax || store_ports_.contains(own)))
+    store_ports_[own] = now + kListedFor;
+  uint64_t hash = 0;
+  for (const auto& [port, until] : store_ports_) hash += std::hash<std::string>()(port);
+  response.set_store_ports_hash(hash);
+  if (hash != request.known_store_ports())
+    for (const auto& [port, until] : store_ports_) response.add_store_ports(port);
+  response.set_has_foreign_group(std::ranges::any_of(replicas_, [now](const auto& named) {
+    return named.second.heard_at && named.second.is_alive(now) && !named.second.settings.knocks;
+  }));
+}
+
 Result<std::string> Lighthouse::ask(const v1::QuorumRequest& request, Instant now) {
   v1::TorchftMember member;
   RALLY_CHECK(member.ParseFromString(request.member()) && request.call() != 0);
@@ -154,6 +173,7 @@ void Lighthouse::put_off(Duration pause) {
 }
 
 void Lighthouse::forget_dead(Instant before) {
+  std::erase_if(store_ports_, [before](const auto& listed) { return listed.second <= before; });
   for (auto it = replicas_.begin(); it != replicas_.end();) {
     Replica& replica = it->second;
     const bool stays = replica.is_alive(before) || (replica.request && !replica.request->is_cancelled);

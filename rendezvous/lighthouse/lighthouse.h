@@ -46,6 +46,10 @@ class Lighthouse {
   /// Drops the replica's request if it has one of the calls that `quorum` has answered. Returns true then.
   bool withdraw(const std::string& replica_id, const v1::QuorumResponse& quorum);
 
+  /// Notes the store port of the request, and lists those of all groups.
+  void exchange_store_ports(const v1::HeartbeatRequest& request, Instant now,
+                            v1::HeartbeatResponse& response);
+
   /// Returns the quorum that forms now, if any. Open requests that are left out count as new ones.
   std::optional<Quorum> form(Instant now);
 
@@ -61,9 +65,11 @@ class Lighthouse {
   /// The calls of those replicas of the last quorum that have asked again.
   [[nodiscard]] std::vector<uint64_t> calls_of_last_quorum(size_t count_max) const;
   [[nodiscard]] bool has_requests() const { return requests_ != 0; }
-  [[nodiscard]] bool is_empty() const { return replicas_.empty(); }
+  [[nodiscard]] bool is_empty() const { return replicas_.empty() && store_ports_.empty(); }
   /// An estimate of its memory.
-  [[nodiscard]] size_t bytes() const { return member_bytes_ + replicas_.size() * kBytesPerReplica; }
+  [[nodiscard]] size_t bytes() const {
+    return member_bytes_ + (replicas_.size() + store_ports_.size()) * kBytesPerReplica;
+  }
 
  private:
   static constexpr size_t kBytesPerReplica = 1024;
@@ -104,7 +110,8 @@ class Lighthouse {
   void drop_request(Replica& replica);
 
   std::map<std::string, Replica> replicas_;
-  std::vector<std::string> last_quorum_;  ///< sorted; empty before the first one
+  std::map<std::string, Instant> store_ports_;  ///< with the time until which each is listed
+  std::vector<std::string> last_quorum_;        ///< sorted; empty before the first one
   std::optional<QuorumSettings> newest_settings_;
   size_t requests_ = 0;      ///< in replicas_
   size_t member_bytes_ = 0;  ///< of these requests

@@ -35,6 +35,7 @@ Status check_replica_id(const std::string& id) {
 QuorumSettings QuorumSettings::of(const v1::LighthouseSettings& settings) {
   QuorumSettings result;
   result.min_replicas = settings.min_replicas();
+  result.knocks = settings.knocks();
   if (settings.has_join_timeout_ms())
     result.join_timeout = Duration::millis(static_cast<int64_t>(settings.join_timeout_ms()));
   if (settings.heartbeat_timeout_ms() != 0)
@@ -61,6 +62,9 @@ Status validate(const v1::HeartbeatRequest& request) {
   constexpr size_t kBytesMax = LighthouseLimits::kQuorumBytesMax + 16 * LighthouseLimits::kReplicasMax;
   RALLY_RETURN_IF_ERROR(
       check_lighthouse_range("the size of last_quorum", request.last_quorum().ByteSizeLong(), 0, kBytesMax));
+  constexpr size_t kStorePortBytesMax = 512;
+  RALLY_RETURN_IF_ERROR(
+      check_lighthouse_range("the size of store_port", request.store_port().size(), 0, kStorePortBytesMax));
   return check_replica_id(request.replica_id());
 }
 

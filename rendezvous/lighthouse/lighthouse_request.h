@@ -24,6 +24,7 @@ struct QuorumSettings {
   size_t min_replicas = 1;
   Duration join_timeout = Duration::seconds(60);
   Duration heartbeat_timeout = Duration::seconds(5);
+  bool knocks = false;
 
   /// Requires valid settings.
   static QuorumSettings of(const v1::LighthouseSettings& settings);

@@ -33,7 +33,11 @@ struct ByPlace {
   using is_transparent = void;
   bool operator()(const Candidate* a, const Candidate* b) const {
     const int order = compare(a->node->topology(), a->node->topology_size(), b->node->topology(), b->node->topology_size());
-    return order != 0 ? order < 0 : a->node->name() < b->node->name();
+    const auto names = [](const Candidate* one) {
+      const std::string_view name = one->node->name();
+      return std::pair(one->sort_name.empty() ? name : one->sort_name, name);
+    };
+    return order != 0 ? order < 0 : names(a) < names(b);
   }
   bool operator()(const Candidate* a, const Neighbourhood& b) const {
     const int most = static_cast<int>(b.labels);

@@ -5,13 +5,14 @@
 // 2. A node keeps its rank if the round has that rank.
 // 3. A free rank goes to the node that is nearest, by topology labels, to the node with the rank before it.
 //
-// In the first round the ranks follow the labels, and then the names.
+// In the first round the ranks follow the labels, and then the names, for which agents may give another text to sort by.
 //
 // Pure function; each decision has a reason for people.
 #pragma once
 
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "rendezvous/rendezvous.pb.h"
@@ -25,6 +26,7 @@ struct Candidate {
   uint64_t join_order = 0;
   uint32_t blames = 0;      ///< 0 unless it is a suspect
   bool is_culprit = false;  ///< a suspect that has ended the last round
+  std::string_view sort_name;  ///< empty = its name
 };
 
 struct Seating {

@@ -50,6 +50,7 @@ void Roster::tally(const NodeRecord& record, int sign, Counts& counts) {
   counts.bytes += static_cast<uint64_t>(sign) * counted_bytes(record.row);
   if (record.row.hold_until_us() != 0) add(counts.holding);
   if (record.row.return_state() == v1::Member::AWAITED) add(counts.awaited);
+  if (record.row.applies_until_us() != 0) add(counts.applying);
   switch (record.row.state()) {
     case v1::WAITING:
       add(record.is_parked() ? counts.parked : counts.ready);
@@ -98,7 +99,7 @@ int64_t Roster::deadline_of(const NodeRecord& record) const {
   const v1::Member& row = record.row;
   return earliest_set({join_deadline(record), row.unhealthy() ? row.health_until_us() : 0,
                        row.excluded_until_us(), row.promise_until_us(), row.challenge_until_us(),
-                       row.announce_us(), row.hold_until_us()});
+                       row.announce_us(), row.hold_until_us(), row.applies_until_us()});
 }
 
 NodeRecord* Roster::first_due(int64_t now_us) {

@@ -103,9 +103,10 @@ class Roster {
     uint32_t survivors = 0;          ///< ready, and its agent was in the broken round
     uint32_t unannounced = 0;        ///< ready, but too new to stop the running round for it
     // These include absent nodes.
-    uint32_t holding = 0;  ///< holds the next round back (Hold)
-    uint32_t awaited = 0;  ///< the interrupted round waits for its agent
-    uint64_t bytes = 0;    ///< see rendezvous/counted_bytes.h
+    uint32_t holding = 0;   ///< holds the next round back (Hold)
+    uint32_t awaited = 0;   ///< the interrupted round waits for its agent
+    uint32_t applying = 0;  ///< asks to open the closed run again (Reopen)
+    uint64_t bytes = 0;     ///< see rendezvous/counted_bytes.h
 
     bool operator==(const Counts&) const = default;
   };

@@ -27,7 +27,7 @@ Run::Run(v1::Run row, RunWorld& world)
       newcomers_(row_, roster_, context_, round_),
       saves_(row_, roster_, context_, round_, newcomers_),
       rounds_(row_, roster_, context_, round_, deadlines_, agents_, budget_, verdicts_, causes_, seating_,
-              newcomers_, saves_, interruptions_),
+              newcomers_, saves_, interruptions_, holds_),
       answers_(row_, roster_, context_, round_, deadlines_, agents_, verdicts_, suspects_, saves_) {}
 
 // ---- Settling
@@ -71,6 +71,7 @@ void Run::drop_due_deadlines(Instant now) {
       row.clear_health_reason();
       row.clear_health_until_us();
       row.clear_excluded_until_us();
+      row.clear_applies_until_us();
     });
     RALLY_CHECK(record->deadline == 0 || record->deadline > now.us, "run", row_.id());
   }
@@ -116,6 +117,17 @@ Status Run::loaded() {
   if (row_.last_round() != 0 && (!round_.exists() || round_->number() != row_.last_round()))
     return Status::data_loss("the newest round of run \"" + row_.id() + "\" is missing from the state");
   return Status::ok();
+}
+
+bool Run::drop_version_9_fields() {
+  if (context_.has(since::kCommandKeys)) return false;
+  const bool had_nodes_fields = agents_.drop_version_9_fields();
+  if (row_.command_key().empty() && !row_.may_run_with_peers()) return had_nodes_fields;
+  if (row_.may_run_with_peers()) deadlines_.check_at_once();
+  settings_.clear_command_key();
+  holds_.end_roll_calls();
+  row_changed_ = true;
+  return true;
 }
 
 bool Run::drop_version_8_fields() {
@@ -194,11 +206,12 @@ bool Run::drop_unknown_fields() {
 }
 
 bool Run::drop_newer_fields() {
+  const bool had_version_9_fields = drop_version_9_fields();
   const bool had_version_8_fields = drop_version_8_fields();
   const bool had_version_7_fields = drop_version_7_fields();
   const bool had_version_6_fields = drop_version_6_fields();
   const bool had_later_fields =
-      drop_version_5_fields() || had_version_6_fields || had_version_7_fields || had_version_8_fields;
+      drop_version_5_fields() || had_version_6_fields || had_version_7_fields || had_version_8_fields || had_version_9_fields;
   if (context_.has(since::kProvisionalCauses)) return had_later_fields;
   const size_t bytes = row_.ByteSizeLong();
   causes_.clear_end();

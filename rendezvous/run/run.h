@@ -71,6 +71,7 @@ class Run {
   Status apply(const v1::SaveRequest& request, const Moment& moment);
   Status apply(const v1::AgreeRequest& request, const Moment& moment);
   Status apply(const v1::ConfirmRequest& request, const Moment& moment);
+  Status apply(const v1::CanSaveRequest& request, const Moment& moment);
   void apply(const v1::Lost& lost, const Moment& moment);
   /// The drain of these nodes has begun or ended. False if the run has no agent on them.
   bool follow_drains(const DrainNames& nodes, const Moment& moment);
@@ -102,6 +103,8 @@ class Run {
       const DrainNames& nodes, std::set<std::string_view>& used) const {
     return agents_.preview_drain(nodes, used);
   }
+  /// The answer to most writes.
+  [[nodiscard]] v1::RunResponse response() const { return answers_.response(); }
   /// `now` is the cluster time of the last applied entry.
   [[nodiscard]] Answer describe(const v1::DescribeRequest& request, Instant now) const {
     return answers_.describe(request, now);
@@ -163,6 +166,8 @@ class Run {
   bool drop_version_7_fields();
   /// The same for a downgrade to version 7.
   bool drop_version_8_fields();
+  /// The same for a downgrade to version 8.
+  bool drop_version_9_fields();
   /// Applies the drains by the rule of the cluster version in force. True if a row changed.
   bool match_drains_again();
   /// From cluster version 6 on, removes the unknown fields that earlier versions have stored with a node or a

@@ -6,6 +6,7 @@
 #include "raft/base/server_bug.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/job_words.h"
+#include "rendezvous/run/run_config.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -27,6 +28,18 @@ constexpr int64_t kHealthMsMax = int64_t{30} * 24 * 3600 * 1000;
 constexpr int64_t kNewcomerStaysMs = 2000;
 /// No drain has a longer name.
 constexpr size_t kHostBytesMax = 256;
+constexpr size_t kSortNameBytesMax = 1024;
+/// A node that asks to open a run again counts for so long. Its agent repeats the request each second.
+constexpr Duration kApplicationLasts = Duration::seconds(5);
+
+bool has_version_9_traits(const v1::AgentTraits& traits) {
+  return !traits.sort_name().empty() || traits.runs_with_peers();
+}
+
+void clear_version_9_traits(v1::AgentTraits& traits) {
+  traits.clear_sort_name();
+  traits.clear_runs_with_peers();
+}
 
 }  // namespace
 
@@ -70,7 +83,8 @@ void RunAgents::forget_absent_nodes(bool also_never_seated) {
     const bool is_old = row.last_round() + kRoundsRemembered <= row_.last_round() ||
                         (also_never_seated && row.last_round() == 0);
     const bool failed_recently = !row.failures_us().empty() && *row.failures_us().rbegin() > window_start_us;
-    return is_old && !record.is_present() && !row.has_challenger() && !record.is_parked() && !failed_recently;
+    return is_old && !record.is_present() && !row.has_challenger() && !record.is_parked() &&
+           !failed_recently && row.applies_until_us() == 0;
   });
 }
 
@@ -173,12 +187,23 @@ void RunAgents::dismiss_all() {
 
 void RunAgents::clear_histories() {
   for (auto& [name, record] : roster_)
-    if (record.row.failures_us_size() != 0 || record.row.excluded_until_us() != 0 || has_blame(record.row))
+    if (record.row.failures_us_size() != 0 || record.row.excluded_until_us() != 0 || has_blame(record.row) ||
+        record.row.applies_until_us() != 0)
       roster_.edit(record, [](v1::Member& row) {
         clear_blame(row);
+        row.clear_applies_until_us();
         row.clear_failures_us();
         row.clear_excluded_until_us();
       });
+}
+
+Status RunAgents::note_applicant(const std::string& name) {
+  RALLY_RETURN_IF_ERROR(validate_node_name(name));
+  const auto found = find_or_add(name);
+  if (!found.is_ok()) return found.status();
+  roster_.edit(**found,
+               [&](v1::Member& row) { row.set_applies_until_us((context_.now() + kApplicationLasts).us); });
+  return Status::ok();
 }
 
 void RunAgents::challenge(NodeRecord& record, const v1::Node& node) {
@@ -237,6 +262,8 @@ void RunAgents::set_traits(NodeRecord& record, const v1::JoinRequest& request, b
     v1::AgentTraits& traits = *(is_challenger ? row.mutable_challenger_traits() : row.mutable_traits());
     traits = request.traits();
     if (traits.host().size() > kHostBytesMax) traits.clear_host();
+    if (traits.sort_name().size() > kSortNameBytesMax) traits.clear_sort_name();
+    if (!context_.has(since::kSortNames)) clear_version_9_traits(traits);
   });
 }
 
@@ -302,6 +329,7 @@ bool RunAgents::expire_deadlines(NodeRecord& record) {
     if (is_due(row.promise_until_us())) clear_promise(row);
     if (is_due(row.challenge_until_us())) dismiss_challenger(row);
     if (is_due(row.announce_us())) row.clear_announce_us();
+    if (is_due(row.applies_until_us())) row.clear_applies_until_us();
     if (was_parked && !row.unhealthy() && row.excluded_until_us() == 0) set_waiting_since(row, now);
   });
   context_.wake(record);
@@ -366,7 +394,10 @@ std::optional<v1::PreviewDrainResponse::Use> RunAgents::preview_drain(
   use.set_nodes(row_.state() == v1::RUNNING ? round_->nodes() : 0);
   use.set_min_nodes(row_.config().min_nodes());
   use.set_max_nodes(row_.config().max_nodes());
+  use.set_saves(row_.state() == v1::RUNNING && round_.nodes_finished() == 0);
   for (const auto& [name, record] : roster_) {
+    if (record.row.state() == v1::SEATED && record.row.saves_in_round() != row_.last_round())
+      use.set_saves(false);
     if (!agents.contains(name)) {
       const bool can_sit = record.is_present() && !record.is_parked() && !record.row.is_leaving();
       use.set_remaining(use.remaining() + (can_sit ? 1 : 0));
@@ -392,6 +423,24 @@ bool RunAgents::drop_facts_and_blames() {
     });
   }
   compared_facts_.reset();
+  return has_changed;
+}
+
+bool RunAgents::drop_version_9_fields() {
+  bool has_changed = false;
+  for (auto& [name, record] : roster_) {
+    const v1::Member& node = record.row;
+    if (node.applies_until_us() == 0 && node.saves_in_round() == 0 && !has_version_9_traits(node.traits()) &&
+        !has_version_9_traits(node.challenger_traits()))
+      continue;
+    has_changed = true;
+    roster_.edit(record, [](v1::Member& row) {
+      row.clear_applies_until_us();
+      row.clear_saves_in_round();
+      if (row.has_traits()) clear_version_9_traits(*row.mutable_traits());
+      if (row.has_challenger_traits()) clear_version_9_traits(*row.mutable_challenger_traits());
+    });
+  }
   return has_changed;
 }
 

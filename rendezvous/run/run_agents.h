@@ -48,8 +48,10 @@ class RunAgents {
   void requeue_all();
   /// Removes all agents and challengers, because the run is closed. O(n).
   void dismiss_all();
-  /// Forgets the failures and blames of all nodes. They belong to the time before the run was closed. O(n).
+  /// Forgets the failures, blames and applications of all nodes, because the run is reopened. O(n).
   void clear_histories();
+  /// Counts the node among those that ask to open the closed run again, for some seconds.
+  Status note_applicant(const std::string& name);
   /// A second agent claims the name of a node. It gets the name if the first is lost within the silence
   /// limit.
   void challenge(NodeRecord& record, const v1::Node& node);
@@ -83,6 +85,8 @@ class RunAgents {
       const DrainNames& nodes, std::set<std::string_view>& used) const;
   /// For a downgrade to cluster version 4 or lower. True if a node changed.
   bool drop_facts_and_blames();
+  /// For a downgrade to cluster version 8 or lower. True if a node changed.
+  bool drop_version_9_fields();
   /// Aborts if the row of a node does not fit the run. O(n).
   void check_nodes() const;
   /// Must be called at the start of each event.

@@ -7,6 +7,7 @@
 #include "raft/base/server_bug.h"
 #include "rendezvous/job_words.h"
 #include "rendezvous/run/run_holds.h"
+#include "rendezvous/run/run_settings.h"
 
 namespace rallypoint::rendezvous {
 namespace {
@@ -60,6 +61,9 @@ std::string ready_text(uint32_t ready, const v1::RunConfig& config) {
 
 Answer RunAnswers::ask_join(const v1::JoinRequest& request) const {
   const NodeRecord* record = roster_.find(request.node().name());
+  // The run may have been closed and opened for another job since this call was last evaluated.
+  if (context_.has(since::kCommandKeys) && !has_keys(row_, request.job_key(), request.command_key()))
+    return Answer::failed(other_job_status(row_.id()));
   if (row_.state() == v1::CLOSED) return Answer::failed(context_.closed_status());
   if (record == nullptr) return Answer::log();
   const v1::Member& row = record->row;
@@ -136,6 +140,16 @@ Answer RunAnswers::ask_watch(const v1::WatchRequest& request) const {
       {request.node().empty() ? RunContext::row_key(row_.id()) : Roster::row_key(row_.id(), request.node())});
 }
 
+v1::RunResponse RunAnswers::response() const {
+  v1::RunResponse response;
+  *response.mutable_run() = row_;
+  if (!context_.has(since::kCommandKeys)) return response;
+  response.mutable_run()->clear_job_key();
+  response.mutable_run()->clear_command_key();
+  response.set_applicants(roster_.counts().applying);
+  return response;
+}
+
 Answer RunAnswers::describe(const v1::DescribeRequest& request, Instant now) const {
   const NodeRecord* own = roster_.find(request.node());
   if (own != nullptr && row_.cause_final_us() != 0 && request.cause_of_round() == row_.ended_round() &&
@@ -143,8 +157,7 @@ Answer RunAnswers::describe(const v1::DescribeRequest& request, Instant now) con
     return Answer::wait(
         {RunContext::row_key(row_.id())},
         "the other nodes of round " + std::to_string(row_.ended_round()) + " to rejoin or to be found lost");
-  v1::RunResponse response;
-  *response.mutable_run() = row_;
+  v1::RunResponse response = this->response();
   if (!request.brief()) {
     for (const auto& [name, record] : roster_) *response.add_members() = record.row;
   } else if (own != nullptr) {
@@ -251,6 +264,10 @@ std::string RunAnswers::forming_text(int64_t now_us) const {
   std::string text = ready_text(ready, config);
   if (roster_.counts().holding != 0)
     add_clause(text, "the job waits for " + holders_text(roster_.nodes(), roster_.counts().holding));
+  if (row_.may_run_with_peers() && seated == 0)
+    add_clause(text, "the workers of round " + std::to_string(row_.last_round()) +
+                         " may still run without the cluster (on_lost=peers); if all its agents are gone, "
+                         "start one with take_over=true");
   if (seated != 0)
     add_clause(text, (seated == 1 ? "node " + missing + " has" : "nodes " + missing + " have") +
                          " not rejoined yet");

@@ -40,6 +40,8 @@ class RunAnswers {
   [[nodiscard]] Answer ask_join(const v1::JoinRequest& request) const;
   /// The news of the run, or a wait if the caller has seen them.
   [[nodiscard]] Answer ask_watch(const v1::WatchRequest& request) const;
+  /// The run as clients may see it.
+  [[nodiscard]] v1::RunResponse response() const;
   /// `now` is the cluster time of the last applied entry.
   [[nodiscard]] Answer describe(const v1::DescribeRequest& request, Instant now) const;
   /// What the run waits for; empty = nothing. Remaining times count from `now` or from the last event,

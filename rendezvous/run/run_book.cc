@@ -34,9 +34,7 @@ Status no_run(const std::string& run) {
 
 template <class Request>
 Answer answer_to_write(const Run& run, const Request&) {
-  v1::RunResponse response;
-  *response.mutable_run() = run.row();
-  return Answer::done(response.SerializeAsString());
+  return Answer::done(run.response().SerializeAsString());
 }
 
 Answer answer_to_write(const Run& run, const v1::AgreeRequest& request) {
@@ -328,6 +326,7 @@ Status RunBook::load(const storage::EngineView& view) {
     if (version_ < since::kPlannedMoves) world_.drains.erase_all(rows_, digest_);
     for (auto& named : runs_) {
       yield_point();
+      if (named.second.run->drop_version_9_fields()) changed(named);
       if (named.second.run->drop_version_8_fields()) changed(named);
       if (named.second.run->drop_version_7_fields()) changed(named);
       if (named.second.run->drop_version_6_fields()) changed(named);

@@ -63,4 +63,12 @@ Status validate_node(const v1::Node& node) {
   return Status::ok();
 }
 
+Status validate_node_name(const std::string& name) {
+  v1::Node node;
+  node.set_name(name);
+  node.set_incarnation(1);
+  node.set_local_world_size(1);
+  return validate_node(node);
+}
+
 }  // namespace rallypoint::rendezvous

@@ -13,5 +13,6 @@ namespace rallypoint::rendezvous {
 Result<v1::RunConfig> merged_config(const v1::RunConfig& base, const v1::RunConfig& changes);
 /// InvalidArgument names the field.
 Status validate_node(const v1::Node& node);
+Status validate_node_name(const std::string& name);
 
 }  // namespace rallypoint::rendezvous

@@ -22,6 +22,7 @@ Status Run::apply(const v1::JoinRequest& request, const Moment& moment) {
   std::optional<v1::RunConfig> wanted;  // the config that a new agent asks for, unless the run has it
   bool has_replaced = false;
   const Status status = take_event(moment, [&]() -> Result<AfterEvent> {
+    if (settings_.adopt_keys(request)) interruptions_.end_interruption();
     RALLY_RETURN_IF_ERROR(settings_.check_join(request));
     if (request.after_round() == 0) wanted = settings_.offer_config(request.config());
     auto found = agents_.find_or_add(node.name());
@@ -29,8 +30,10 @@ Status Run::apply(const v1::JoinRequest& request, const Moment& moment) {
     NodeRecord& record = **found;
     // A late copy of the join that got the seat says nothing about the workers.
     const bool had_seat = round_.had_seat(node.name(), node.incarnation(), row_.last_round());
-    if (had_seat ? request.after_round() == row_.last_round() : request.take_over())
+    if (had_seat ? request.after_round() == row_.last_round() : request.take_over()) {
       note_workers_gone(record);
+      holds_.end_roll_calls();
+    }
     if (record.is_present() && record.row.node().incarnation() != node.incarnation()) {
       if (!request.take_over() && record.row.state() != v1::DONE) {
         agents_.challenge(record, node);
@@ -90,8 +93,11 @@ Status Run::apply(const v1::LeaveRequest& request, const Moment& moment) {
     if (round_.had_seat(request.node(), request.incarnation(), row_.last_round())) {
       // The run may wait even for an agent that was lost.
       NodeRecord& own = *roster_.find(request.node());
-      const bool was_awaited = own.row.hold_until_us() != 0 || own.row.return_state() == v1::Member::AWAITED;
+      const bool was_awaited = own.row.hold_until_us() != 0 || row_.may_run_with_peers() ||
+                               own.row.return_state() == v1::Member::AWAITED;
       note_workers_gone(own);
+      // An agent whose workers have finished still attends the roll calls of the others.
+      if (!request.finished()) holds_.end_roll_calls();
       if (was_awaited && !found.is_ok()) return AfterEvent::kSettle;
     }
     if (!found.is_ok()) return found.status();
@@ -105,7 +111,9 @@ Status Run::apply(const v1::LeaveRequest& request, const Moment& moment) {
       return AfterEvent::kSettle;
     }
     agents_.mark_done(record);
-    if (roster_.counts().seated == 0) rounds_.close_run(request.node(), "all nodes have finished", true);
+    if (roster_.counts().seated != 0) return AfterEvent::kSettle;
+    holds_.end_roll_calls();
+    rounds_.close_run(request.node(), "all nodes have finished", true);
     return AfterEvent::kSettle;
   });
 }
@@ -158,7 +166,9 @@ Status Run::apply(const v1::FailRequest& request, const Moment& moment) {
 void Run::hang(uint64_t round, const v1::Verdict& verdict, const std::string& reason, const Moment& moment) {
   (void)take_event(moment, [&]() -> Result<AfterEvent> {
     if (row_.state() != v1::RUNNING || round != row_.last_round()) return AfterEvent::kNothing;
-    if (const auto excuse = saves_.excuse_failure(reason))
+    if (verdict.kind() == v1::Verdict::ENDED)
+      rounds_.give_up(verdict.text() + "; " + reason);  // Another round would repeat the whole training.
+    else if (const auto excuse = saves_.excuse_failure(reason))
       rounds_.break_round(*excuse);
     else
       rounds_.end_hang(verdict, reason);
@@ -208,10 +218,13 @@ Status Run::apply(const v1::CloseRequest& request, const Moment& moment) {
 Status Run::apply(const v1::ReopenRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<AfterEvent> {
     if (row_.state() != v1::CLOSED) {
-      if (request.job_key().empty() || request.job_key() == row_.job_key()) return AfterEvent::kNothing;
-      return Status::failed_precondition("run \"" + row_.id() +
-                                         "\" is open, for another job (its job_key is \"" + row_.job_key() +
-                                         "\"): close it first, or use another run id");
+      RALLY_RETURN_IF_ERROR(settings_.check_reopened(request.job_key()));
+      return AfterEvent::kNothing;
+    }
+    if (context_.has(since::kCommandKeys) && request.nodes() > 1 && row_.succeeded() &&
+        has_keys(row_, request.job_key(), request.command_key())) {
+      RALLY_RETURN_IF_ERROR(agents_.note_applicant(request.by()));
+      if (roster_.counts().applying < request.nodes()) return AfterEvent::kNothing;
     }
     settings_.set_job_key(request.job_key());
     settings_.clear_compat();
@@ -248,6 +261,10 @@ Status Run::apply(const v1::ConfirmRequest& request, const Moment& moment) {
     if (const auto end = saves_.complete_save()) rounds_.break_round(*end);
     return AfterEvent::kSettle;
   });
+}
+
+Status Run::apply(const v1::CanSaveRequest& request, const Moment& moment) {
+  return take_event(moment, [&] { return saves_.note_ability(request); });
 }
 
 bool Run::follow_drains(const DrainNames& nodes, const Moment& moment) {

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "raft/base/liveness.h"
 #include "raft/base/reason.h"
 #include "rendezvous/counted_bytes.h"
 #include "rendezvous/job_words.h"
@@ -29,6 +30,24 @@ void RunHolds::release(NodeRecord& record) {
   if (!context_.has(since::kHolds)) return;
   roster_.edit(record, [](v1::Member& row) { row.set_released_round(row.last_round()); });
   end_hold(record);
+}
+
+void RunHolds::begin_round() {
+  row_.set_may_run_with_peers(std::ranges::all_of(roster_, [](const auto& named) {
+    return named.second.row.state() != v1::SEATED || named.second.row.traits().runs_with_peers();
+  }));
+}
+
+void RunHolds::hold_for_seated_agents() {
+  if (!context_.has(since::kKeptRanks)) return;
+  for (auto& [name, record] : roster_) {
+    if (record.row.state() != v1::SEATED || record.row.released_round() == row_.last_round()) continue;
+    const int64_t fenced_ms = liveness::all_fenced_ms(round_->heartbeat_ms(), round_->reconnect_ms());
+    roster_.edit(record, [&](v1::Member& row) {
+      if (row.hold_until_us() == 0) row.set_hold_reason("its workers may still run");
+      row.set_hold_until_us(std::max(row.hold_until_us(), context_.now_us() + fenced_ms * 1000));
+    });
+  }
 }
 
 void RunHolds::expire_hold(NodeRecord& record) {

@@ -76,11 +76,7 @@ Status validate(const v1::ResumeRequest& request) {
 }
 Status validate(const v1::HealthRequest& request) {
   RALLY_RETURN_IF_ERROR(validate_id(request.run()));
-  v1::Node node;
-  node.set_name(request.node());
-  node.set_incarnation(1);
-  node.set_local_world_size(1);
-  RALLY_RETURN_IF_ERROR(validate_node(node));
+  RALLY_RETURN_IF_ERROR(validate_node_name(request.node()));
   return validate_text("reason", request.reason());
 }
 Status validate(const v1::WatchRequest& request) {
@@ -113,6 +109,9 @@ Status validate(const v1::AgreeRequest& request) {
   return Status::ok();
 }
 Status validate(const v1::ConfirmRequest& request) {
+  return validate_id(request.run());
+}
+Status validate(const v1::CanSaveRequest& request) {
   return validate_id(request.run());
 }
 

@@ -18,6 +18,7 @@ void RunRounds::start_round() {
   row_.set_broken(false);
   causes_.clear_cause();
   round_.replace(std::move(round));
+  holds_.begin_round();
   // Nodes that go on waiting have no join timeout while the run is running.
   roster_.reschedule();
   context_.wake_all();
@@ -57,6 +58,7 @@ void RunRounds::close_run(const std::string& by, const std::string& cause, bool 
   row_.set_closed_by(by);
   causes_.record_close(cause);
   row_.set_succeeded(succeeded);
+  holds_.hold_for_seated_agents();
   agents_.dismiss_all();
 }
 

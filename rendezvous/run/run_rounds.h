@@ -16,6 +16,7 @@
 #include "rendezvous/run/run_causes.h"
 #include "rendezvous/run/run_context.h"
 #include "rendezvous/run/run_deadlines.h"
+#include "rendezvous/run/run_holds.h"
 #include "rendezvous/run/run_interruptions.h"
 #include "rendezvous/run/run_newcomers.h"
 #include "rendezvous/run/run_saves.h"
@@ -29,7 +30,7 @@ class RunRounds {
   RunRounds(v1::Run& row, Roster& roster, RunContext& context, NewestRound& round, RunDeadlines& deadlines,
             RunAgents& agents, RunBudget& budget, RunVerdicts& verdicts, RunCauses& causes,
             RunSeating& seating, RunNewcomers& newcomers, RunPlannedSaves& saves,
-            RunInterruptions& interruptions)
+            RunInterruptions& interruptions, RunHolds& holds)
       : row_(row),
         roster_(roster),
         context_(context),
@@ -42,7 +43,8 @@ class RunRounds {
         seating_(seating),
         newcomers_(newcomers),
         saves_(saves),
-        interruptions_(interruptions) {}
+        interruptions_(interruptions),
+        holds_(holds) {}
 
   /// FORMING -> RUNNING.
   void start_round();
@@ -88,6 +90,7 @@ class RunRounds {
   RunNewcomers& newcomers_;
   RunPlannedSaves& saves_;
   RunInterruptions& interruptions_;
+  RunHolds& holds_;
 };
 
 }  // namespace rallypoint::rendezvous

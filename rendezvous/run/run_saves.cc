@@ -12,9 +12,9 @@
 // A move is wanted if a node was told to stop, a seated node is drained, or newcomers wait. If its save is
 // called off, the move happens without one.
 //
-// An agent assumes the save of a worker that does not call saved(), when its writers seem to be done. If
-// it was told that the workers go on, a thread that is only quiet counts as done too. No move may rely on
-// such a save, so a second one begins.
+// A worker that does not call saved() leaves the save unconfirmed, which counts as called off. A move goes
+// ahead all the same, but its agents first wait for the threads that the save began. They do not wait if they
+// were told that the workers go on. No move may rely on such a save, so a second one begins.
 #include "rendezvous/run/run_saves.h"
 
 #include <algorithm>
@@ -28,7 +28,9 @@ namespace {
 
 /// The workers of the nodes that have offered stand still meanwhile, so this time is short.
 constexpr int64_t kAgreeMs = 10'000;
-/// The command line recognizes it (raft/base/known_texts.cc).
+/// The command line recognizes these (raft/base/known_texts.cc). The second is that of cluster version 8.
+constexpr const char* kUnconfirmedSaveText =
+    "the save is not confirmed, because a worker did not call job.saved()";
 constexpr const char* kAssumedSaveText = "the save is assumed, because a worker did not call job.saved()";
 
 }  // namespace
@@ -54,6 +56,13 @@ Result<AfterEvent> RunPlannedSaves::request_save(const v1::SaveRequest& request)
   if (is_saving()) return AfterEvent::kNothing;
   begin_save("a checkpoint was asked for" + (request.reason().empty() ? "" : ": " + request.reason()));
   return AfterEvent::kSettle;
+}
+
+Result<AfterEvent> RunPlannedSaves::note_ability(const v1::CanSaveRequest& request) {
+  RALLY_RETURN_IF_ERROR(check_saver(request.node(), request.round()));
+  roster_.edit(*roster_.find(request.node()),
+               [&](v1::Member& row) { row.set_saves_in_round(request.round()); });
+  return AfterEvent::kNothing;
 }
 
 Result<AfterEvent> RunPlannedSaves::take_offer(const v1::AgreeRequest& request) {
@@ -99,22 +108,27 @@ Result<bool> RunPlannedSaves::take_confirmation(const v1::ConfirmRequest& reques
 }
 
 std::optional<RoundBreak> RunPlannedSaves::complete_save() {
-  end_save(v1::SaveState::SAVED, "");
   v1::SaveState& save = *row_.mutable_save();
-  save.set_saved_number(save.number());
   const bool is_assumed = save.assumed_number() == save.number();
+  const bool needs_confirmation = context_.has(since::kConfirmedSaves);
+  const char* const doubt = needs_confirmation ? kUnconfirmedSaveText : kAssumedSaveText;
+  if (is_assumed && needs_confirmation) {
+    end_save(v1::SaveState::CALLED_OFF, doubt);
+  } else {
+    end_save(v1::SaveState::SAVED, "");
+    save.set_saved_number(save.number());
+  }
   const std::string move = move_cause();
   // Workers that have exited cannot save again.
   const bool must_repeat = save.has_quiet_thread() && !save.has_exit();
-  if (!move.empty() && !must_repeat)
-    return move_break(is_assumed ? kAssumedSaveText : "all workers saved first");
+  if (!move.empty() && !must_repeat) return move_break(is_assumed ? doubt : "all workers saved first");
   if (save.has_exit()) {
     // The script takes each save for a move. Its exit code 0 does not mean that it has finished.
-    const std::string outcome = is_assumed ? std::string("workers exited after a save; ") + kAssumedSaveText
+    const std::string outcome = is_assumed ? std::string("workers exited after a save; ") + doubt
                                            : "workers exited after they had saved";
     return RoundBreak{outcome + "; " + row_.save_cause(), "", v1::RoundEnd::ASKED, /*is_planned=*/true};
   }
-  end_checkpoint((is_assumed ? kAssumedSaveText : "all workers have saved") + ("; " + row_.save_cause()));
+  end_checkpoint((is_assumed ? doubt : "all workers have saved") + ("; " + row_.save_cause()));
   if (!move.empty()) begin_save(move);
   return std::nullopt;
 }

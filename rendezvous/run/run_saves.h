@@ -31,6 +31,8 @@ class RunPlannedSaves {
   AfterEvent take_notice(NodeRecord& record, const v1::NoticeRequest& request);
   /// Begins a save, unless one is in progress. Fails unless all workers of a running round can be asked.
   Result<AfterEvent> request_save(const v1::SaveRequest& request);
+  /// The node's workers would follow a request to save. Fails if the round is over for that node.
+  Result<AfterEvent> note_ability(const v1::CanSaveRequest& request);
   /// Takes a node's offer or refusal. Fails if the round is over for that node.
   Result<AfterEvent> take_offer(const v1::AgreeRequest& request);
   /// Takes a node's confirmation. After the last one it returns true, and complete_save() must follow. Fails

@@ -10,7 +10,7 @@ namespace rallypoint::rendezvous {
 bool RunSeating::is_round_due() const {
   if (row_.state() != v1::FORMING || roster_.candidates() < row_.config().min_nodes()) return false;
   if (row_.over_budget() || context_.now_us() < row_.backoff_until_us()) return false;
-  if (roster_.counts().holding != 0) return false;
+  if (roster_.counts().holding != 0 || row_.may_run_with_peers()) return false;
   // The blamed agent rejoins only when it knows the final cause.
   if (row_.cause_final_us() != 0 && causes_.is_culprit_seated()) return false;
   const bool last_call_is_over = deadlines_.last_call_end_us() <= context_.now_us();
@@ -50,7 +50,7 @@ std::vector<Candidate> RunSeating::list_candidates() const {
     if (record.wants_seat() && !is_parked)
       chosen.push_back({&row.node(), row.last_round() != 0 && row.last_round() == row_.last_round(),
                         row.last_rank(), row.join_order(), record.is_suspect() ? row.blames() : 0,
-                        record.is_suspect() && &record == blamed});
+                        record.is_suspect() && &record == blamed, row.traits().sort_name()});
   }
   return chosen;
 }

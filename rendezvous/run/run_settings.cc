@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "raft/base/reason.h"
 #include "rendezvous/run/run_config.h"
 
 namespace rallypoint::rendezvous {
@@ -13,11 +14,38 @@ std::string dialect_text(const std::string& dialect) {
 
 }  // namespace
 
+Status other_job_status(const std::string& run) {
+  return Status::failed_precondition(
+             "run \"" + run +
+             "\" belongs to another job, which has another script, other arguments, another --nnodes or "
+             "another job_key; use another run id, or give all nodes the same job_key if they are one job")
+      .with_reason(Reason::kOtherJob);
+}
+
+bool has_keys(const v1::Run& run, const std::string& job_key, const std::string& command_key) {
+  // A job that began without the key of its command, as before an upgrade, must keep taking replacements.
+  return run.job_key() == job_key && (run.command_key().empty() || run.command_key() == command_key);
+}
+
+bool RunSettings::adopt_keys(const v1::JoinRequest& request) {
+  if (!context_.has(since::kCommandKeys) || row_.state() == v1::CLOSED || roster_.nodes_present() != 0 ||
+      request.after_round() != 0)
+    return false;
+  const bool is_other_job = !has_keys(row_, request.job_key(), request.command_key());
+  row_.set_job_key(request.job_key());
+  row_.set_command_key(request.command_key());
+  return is_other_job;
+}
+
 Status RunSettings::check_join(const v1::JoinRequest& request) {
-  if (row_.job_key() != request.job_key())
-    return Status::failed_precondition("run \"" + row_.id() + "\" belongs to another job (its job_key is \"" +
-                                       row_.job_key() + "\", yours \"" + request.job_key() +
-                                       "\"): use another run id, or the same job_key if they are one job");
+  if (!has_keys(row_, request.job_key(), request.command_key())) {
+    if (!context_.has(since::kCommandKeys))
+      return Status::failed_precondition("run \"" + row_.id() +
+                                         "\" belongs to another job (its job_key is \"" + row_.job_key() +
+                                         "\", yours \"" + request.job_key() +
+                                         "\"): use another run id, or the same job_key if they are one job");
+    return other_job_status(row_.id());
+  }
   if (row_.state() == v1::CLOSED) return context_.closed_status();
   if (roster_.nodes_present() == 0 || row_.dialect().empty()) row_.set_dialect(request.dialect());
   if (row_.dialect() != request.dialect())
@@ -68,6 +96,13 @@ Result<AfterEvent> RunSettings::configure(const v1::ConfigureRequest& request) {
 
 void RunSettings::set_job_key(const std::string& job_key) {
   if (!job_key.empty()) row_.set_job_key(job_key);
+}
+
+Status RunSettings::check_reopened(const std::string& job_key) const {
+  if (job_key.empty() || job_key == row_.job_key()) return Status::ok();
+  if (context_.has(since::kCommandKeys)) return other_job_status(row_.id());
+  return Status::failed_precondition("run \"" + row_.id() + "\" is open, for another job (its job_key is \"" +
+                                     row_.job_key() + "\"): close it first, or use another run id");
 }
 
 void RunSettings::note_compat(Compat compat) {

@@ -1,7 +1,7 @@
 // RunSettings: what a run asks of the agents that join, and its config. A new agent may ask for another
 // config than the run has. That wish is kept with its node until the run can adopt it.
 //
-// It alone writes these fields of v1::Run: config, job_key, dialect and compat_0_2.
+// It alone writes these fields of v1::Run: config, job_key, command_key, dialect and compat_0_2.
 //
 // Pure; owned by Run, which also owns all arguments of the constructor.
 #pragma once
@@ -14,11 +14,18 @@
 
 namespace rallypoint::rendezvous {
 
+/// True if an agent with these keys belongs to the job of the run.
+[[nodiscard]] bool has_keys(const v1::Run& run, const std::string& job_key, const std::string& command_key);
+/// The error for any other agent. It shows no key.
+[[nodiscard]] Status other_job_status(const std::string& run);
+
 class RunSettings {
  public:
   RunSettings(v1::Run& row, Roster& roster, const RunContext& context)
       : row_(row), roster_(roster), context_(context) {}
 
+  /// An open run without agents takes the keys of a new agent. True if it has belonged to another job.
+  bool adopt_keys(const v1::JoinRequest& request);
   /// Fails unless the run is open, belongs to the job of the request, and has its dialect. An empty run takes
   /// the dialect of the request.
   Status check_join(const v1::JoinRequest& request);
@@ -33,6 +40,10 @@ class RunSettings {
   Result<AfterEvent> configure(const v1::ConfigureRequest& request);
   /// For a run that is reopened. An empty key leaves the present one.
   void set_job_key(const std::string& job_key);
+  /// For a request to reopen a run that is open. Fails if it names another key.
+  [[nodiscard]] Status check_reopened(const std::string& job_key) const;
+  /// For a downgrade.
+  void clear_command_key() { row_.clear_command_key(); }
   /// Stores the --compat of an accepted write. The run must remember it, because a deadline or a write
   /// through another member may end the round or the job.
   void note_compat(Compat compat);

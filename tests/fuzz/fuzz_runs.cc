@@ -36,7 +36,9 @@ std::string make(Choose& choose) {
     }
   }
   if (const auto* field = type->FindFieldByName("incarnation"); field != nullptr) reflection->SetUInt64(&request, field, incarnation);
-  if (const auto* field = type->FindFieldByName("job_key"); field != nullptr && choose.often()) reflection->ClearField(&request, field);
+  for (const char* key : {"job_key", "command_key"})
+    if (const auto* field = type->FindFieldByName(key); field != nullptr && choose.often()) reflection->ClearField(&request, field);
+  if (const auto* field = type->FindFieldByName("nodes"); field != nullptr && !field->is_repeated()) reflection->SetUInt32(&request, field, static_cast<uint32_t>(choose.below(4)));
   for (const char* round : {"after_round", "round"})
     if (const auto* field = type->FindFieldByName(round); field != nullptr) reflection->SetUInt64(&request, field, choose.below(6));
   if (const auto* field = type->FindFieldByName("save"); field != nullptr) reflection->SetUInt32(&request, field, 1 + static_cast<uint32_t>(choose.below(2)));
@@ -56,7 +58,7 @@ std::string make(Choose& choose) {
 }
 
 std::pair<Kind, std::string> next(Choose& choose, uint64_t term) {
-  switch (choose.below(24)) {
+  switch (choose.below(25)) {
     case 0: return {Kind::kLeave, make<v1::LeaveRequest>(choose)};
     case 1: return {Kind::kClose, make<v1::CloseRequest>(choose)};
     case 2: case 3: return {Kind::kReopen, make<v1::ReopenRequest>(choose)};
@@ -77,6 +79,7 @@ std::pair<Kind, std::string> next(Choose& choose, uint64_t term) {
     case 18: return {Kind::kConfirm, make<v1::ConfirmRequest>(choose)};
     case 22: return {Kind::kHold, make<v1::HoldRequest>(choose)};
     case 23: return {Kind::kResume, make<v1::ResumeRequest>(choose)};
+    case 24: return {Kind::kCanSave, make<v1::CanSaveRequest>(choose)};
     case 19: {
       v1::SetDrainRequest drain;
       drain.set_drained(choose.below(2) == 0);

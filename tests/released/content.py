@@ -251,6 +251,13 @@ def write_version_8(node: Node) -> None:
     call(node, "/rendezvous/confirm", {**save, "is_assumed": True, "has_quiet_thread": True})
 
 
+def write_version_9(node: Node) -> None:
+    """A run with the key of its command, whose workers can save, and may run without the cluster."""
+    traits = {"sort_name": "gpu#9", "runs_with_peers": True}
+    join(node, "keyed", "k", config={**PATIENT, "min_nodes": 1}, command_key="0123", traits=traits)
+    call(node, "/rendezvous/can-save", {"run": "keyed", "node": "k", "round": 1})
+
+
 def write(node: Node, version: int) -> None:
     """`version` is the member's cluster version."""
     write_v2(node)
@@ -264,6 +271,8 @@ def write(node: Node, version: int) -> None:
         write_version_7(node)
     if version >= 8:
         write_version_8(node)
+    if version >= 9:
+        write_version_9(node)
     # Last, since nothing more can be put: an alarm that somebody raised.
     V3(node).post("/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": "NOSPACE"})
 

@@ -175,6 +175,7 @@ def run_requests(run: str) -> Iterator[Request]:
         "Rendezvous/Health": {"node": "n", "healthy": True},
         "Rendezvous/Notice": {"node": "unknown", "incarnation": 1},
         "Rendezvous/Agree": {"node": "unknown", "round": 1000, "save": 1, "save_ms": 1000},
+        "Rendezvous/CanSave": {"node": "unknown", "round": 1000},
         "Rendezvous/Confirm": {"node": "unknown", "round": 1000, "save": 1},
         **{f"Rendezvous/{name}": {} for name in ("Close", "Reopen", "Configure", "Token", "Save")},
     }

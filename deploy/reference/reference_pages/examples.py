@@ -31,6 +31,7 @@ EXAMPLES: dict[str, dict[str, Any]] = {
     "Rendezvous.Save": {**_RUN, "reason": "maintenance"},
     "Rendezvous.Agree": {**_SAVE, "calls": 100, "save_ms": 60000},
     "Rendezvous.Confirm": _SAVE,
+    "Rendezvous.CanSave": {**_RUN, "node": "gpu-1", "round": 1},
     "Drains.Set": {"nodes": ["gpu-7"], "drained": True, "reason": "repair"},
     "Drains.List": {},
     "Drains.Preview": {"nodes": ["gpu-1"]},

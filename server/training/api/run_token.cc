@@ -21,6 +21,7 @@ class RunTokenHandler final : public v3::UnaryHandler {
     response.ParseFromArray(bytes->data(), static_cast<int>(bytes->size()));
     if (response.id() != 0 && tokens_ != nullptr)
       response.set_token(tokens_->issue_for_run(current_policy(rpc_.backend()), auth::Caller{response.id()}));
+    if (tokens_ != nullptr && tokens_->has_job_key()) response.set_token(tokens_->job_token());
     answer(response);
   }
 

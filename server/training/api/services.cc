@@ -38,6 +38,7 @@ Status check_request(const v1::JoinRequest& request) {
   RALLY_RETURN_IF_ERROR(check_node_text("node.address", request.node().address()));
   for (const std::string& label : request.node().topology())
     RALLY_RETURN_IF_ERROR(check_node_text("a label in node.topology", label));
+  RALLY_RETURN_IF_ERROR(check_node_text("command_key", request.command_key()));
   return rendezvous::validate(request);
 }
 

@@ -154,7 +154,6 @@ void AgentLiveness::start_countdown(const std::string& agent, TrackedAgent& trac
   Duration time = Duration::millis(why == End::kBroken ? timeouts.reconnect_ms : timeouts.silent_ms());
   if (why == End::kUnknown) time = Duration::millis(timeouts.unreported_ms);
   if (why == End::kGivenUp) time = liveness::grace(timeouts.heartbeat_ms, timeouts.reconnect_ms);
-  if (why == End::kBroken && !is_challenger && seat->has_challenger()) time = {};
   set_deadline(agent, tracked, now + time);
 }
 
@@ -230,15 +229,6 @@ void AgentLiveness::entered(const std::vector<AgentId>& agents, const RunBook& r
     const std::string key = agent.key();
     if (TrackedAgent& tracked = tracked_agents_[key]; tracked.members == 0)
       start_countdown(key, tracked, End::kAnswered, runs, now);
-    // An agent that has closed its connection is lost at once if a new agent wants its seat.
-    const Run* run = runs.find(agent.run);
-    if (run == nullptr) continue;
-    const auto member = run->nodes().find(agent.node);
-    if (member == run->nodes().end() || !member->second.row.has_challenger()) continue;
-    const std::string other = AgentId{agent.run, agent.node, member->second.row.node().incarnation()}.key();
-    if (const auto it = tracked_agents_.find(other);
-        it != tracked_agents_.end() && it->second.members == 0 && it->second.why == End::kBroken)
-      set_deadline(other, it->second, now);
   }
 }
 

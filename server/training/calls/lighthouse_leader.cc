@@ -174,6 +174,12 @@ Status LighthouseLeader::take_heartbeat(const Asker& asker, const v1::HeartbeatR
     }
     count_bytes(served);
   }
+  if (request.has_known_store_ports()) {
+    const Result<Served*> opened = open(request.job(), machine);
+    RALLY_RETURN_IF_ERROR(opened.status());
+    (*opened)->lighthouse.exchange_store_ports(request, now, response);
+    count_bytes(**opened);
+  }
   answer_one(asker, Status::ok(), response.SerializeAsString());
   return Status::ok();
 }

@@ -41,7 +41,9 @@ TEST(KnownTexts, AUsersTextGivesNoReason) {
   EXPECT_EQ(condition("the disk of /does not vote yet is full: 1 MB are free, and it needs 2 MB"),
             Reason::kDiskFull);
   EXPECT_FALSE(is_move_after_save("a worker on node a failed: x; all workers saved first"));
-  EXPECT_FALSE(is_move_after_assumed_save("node a is drained; all workers saved first"));
+  EXPECT_FALSE(is_move_after_unconfirmed_save("node a is drained; all workers saved first"));
+  EXPECT_FALSE(is_move_after_save(
+      "node a is drained; the save is assumed, because a worker did not call job.saved()"));
 }
 
 TEST(KnownTexts, TheRefusalOfAWatchHasACodeAndAReason) {

@@ -252,6 +252,48 @@ TEST_F(RunSaves, AMoveDoesNotRepeatASaveAfterWhichAWorkerHasExited) {
   EXPECT_THAT(row().cause(), HasSubstr("node b is drained; the save is assumed"));
 }
 
+TEST_F(RunSaves, AnUnconfirmedSaveIsNoSave) {
+  use_version(ClusterVersion::k9);
+  ask_for_save();
+  agree();
+  assume("a");
+  EXPECT_THAT(response_of<v1::ConfirmResponse>(confirm("b")).failure(), HasSubstr("is not confirmed"));
+  EXPECT_EQ(save().phase(), v1::SaveState::CALLED_OFF);
+  EXPECT_EQ(save().saved_number(), 0U);
+  drain("b");
+  EXPECT_FALSE(agree()) << "the move gets a save of its own";
+  assume("a");
+  confirm("b");
+  EXPECT_EQ(row().cause(),
+            "node b is drained; the save is not confirmed, because a worker did not call job.saved()");
+  EXPECT_EQ(save().saved_number(), 0U);
+}
+
+TEST_F(RunSaves, ADrainKnowsWhetherAllWorkersOfThisRoundCanSave) {
+  use_version(ClusterVersion::k9);
+  const auto can_save = [&](const std::string& name) {
+    v1::CanSaveRequest request;
+    request.set_run("job");
+    request.set_node(name);
+    request.set_round(round());
+    EXPECT_THAT(send(Kind::kCanSave, request), IsDone());
+  };
+  const auto saves = [&] {
+    v1::PreviewDrainRequest request;
+    request.add_nodes("a");
+    const Answer answer = book.ask(Kind::kPreviewDrain, request.SerializeAsString());
+    return response_of<v1::PreviewDrainResponse>(answer).uses(0).saves();
+  };
+  can_save("a");
+  EXPECT_FALSE(saves());
+  can_save("b");
+  EXPECT_TRUE(saves());
+  come("a", 1);
+  come("b", 1);
+  ASSERT_EQ(round(), 2U);
+  EXPECT_FALSE(saves());
+}
+
 TEST_F(RunSaves, VersionSevenKnowsNoAssumedSaves) {
   use_version(ClusterVersion::k8);
   ask_for_save();

@@ -400,6 +400,28 @@ TEST_F(HangInquiry, OnlyClusterVersion6KeepsTheExceptionOfARank) {
   EXPECT_EQ(stored(), of_version_5);
 }
 
+TEST_F(HangInquiry, OnlyStallTimeoutEndsAProcessThatOutlastsAllScriptsAndNoRoundFollows) {
+  change_version(ClusterVersion::k9);
+  config.set_hang_ms(15'000);
+  config.set_stall_ms(40'000);
+  launch();
+  report(1);
+  for (const uint32_t rank : {0, 2}) hang.worker(rank).set_state(v1::WorkerEvidence::EXITED);
+  hang.worker(1).set_has_ended(true);
+  stand_still_for_ten_seconds();
+  EXPECT_EQ(detail().diagnosis().verdict().kind(), v1::Verdict::ENDED);
+  for (int seconds = 11; seconds < 40; ++seconds) {
+    pass(1);
+    answer(seconds);
+    ASSERT_EQ(run().state(), v1::RUNNING) << seconds;
+  }
+  pass(1);
+  answer(40);
+  EXPECT_EQ(run().state(), v1::CLOSED);
+  EXPECT_FALSE(run().succeeded());
+  EXPECT_THAT(run().cause(),
+              StartsWith("rank 1 on node n1, at train.py:41 in load: the script has ended on all ranks"));
+}
 TEST_F(HangInquiry, TheCauseNamesStallTimeout) {
   change_version(ClusterVersion::k6);
   config.set_stall_ms(10'000);

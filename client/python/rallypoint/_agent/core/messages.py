@@ -14,6 +14,8 @@ Int64 = Union[int, str]  # An answer has it as text.
 class AgentTraits(TypedDict, total=False):
     host: str
     resumes: bool
+    sort_name: str
+    runs_with_peers: bool
 
 
 class AgreeRequest(TypedDict, total=False):
@@ -126,6 +128,8 @@ class Member(TypedDict, total=False):
     hold_reason: str
     released_round: Int64
     return_state: MemberReturn
+    applies_until_us: Int64
+    saves_in_round: Int64
 
 
 MemberReturn = Literal[
@@ -243,6 +247,8 @@ class Run(TypedDict, total=False):
     hold_ended_us: Int64
     interrupted_attempt: Int64
     interrupted_us: Int64
+    command_key: str
+    may_run_with_peers: bool
 
 
 class RunConfig(TypedDict, total=False):
@@ -272,6 +278,7 @@ class RunResponse(TypedDict, total=False):
     newest: Round
     ended: RoundEnd
     nodes_present: int
+    applicants: int
 
 
 RunState = Literal[
@@ -316,7 +323,7 @@ class Verdict(TypedDict, total=False):
 
 
 VerdictKind = Literal[
-    "UNKNOWN", "AWAITED", "STOPPED", "SILENT", "MISMATCH", "BEHIND", "FAILED"
+    "UNKNOWN", "AWAITED", "STOPPED", "SILENT", "MISMATCH", "BEHIND", "FAILED", "ENDED"
 ]  # fmt: skip
 
 
