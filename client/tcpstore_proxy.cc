@@ -4,6 +4,8 @@
 #include <set>
 
 #include "client/net/tls_context.h"
+#include "client/store/forwarder.h"
+#include "client/store/port_guard.h"
 #include "client/store/tcpstore_session.h"
 #include "raft/base/reason.h"
 
@@ -61,7 +63,7 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
       const auto self = weak.lock();
       if (self == nullptr || number != self->begun || error == asio::error::operation_aborted) return;
       if (!error) {
-        self->take(std::move(socket));
+        self->guard ? self->guard->screen(std::move(socket)) : self->take(std::move(socket));
         return self->accept(acceptor);
       }
       Timer& pause = &acceptor == &self->first ? *self->first_pause : *self->second_pause;
@@ -75,6 +77,8 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
     if (settings.on_refused_with_reason) settings.on_refused_with_reason(why, reason);
   }
   void take(tcp::socket socket) {
+    if (!store) return;  // The attempt has ended while the guard had the connection.
+    if (forwarder) return forwarder->forward(std::move(socket));
     TcpStoreSession::Hooks hooks;
     hooks.on_closed = [weak = weak_from_this()](TcpStoreSession& session) {
       if (const auto self = weak.lock()) self->sessions.erase(session.shared_from_this());
@@ -100,6 +104,7 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
       else (*it)->close(), it = sessions.erase(it);
     }
     store.reset();
+    forwarder.reset();
   }
 
   Channel& channel;
@@ -109,6 +114,8 @@ struct TcpStoreProxy::Parts : std::enable_shared_from_this<Parts> {
   std::shared_ptr<net::TlsContext> tls;
   std::shared_ptr<StoreCaller> store;
   std::set<std::shared_ptr<TcpStoreSession>> sessions;
+  std::shared_ptr<PortGuard> guard;
+  std::unique_ptr<Forwarder> forwarder;
   bool bare_keys = false;
   uint64_t state_losses = 0;  ///< of the channel, when the attempt began
   uint64_t begun = 0;  ///< times; what was accepted for an earlier one is dropped
@@ -119,6 +126,10 @@ Result<std::unique_ptr<TcpStoreProxy>> TcpStoreProxy::listen(Channel& channel, S
   RALLY_RETURN_IF_ERROR(tls.status());
   auto parts = std::make_shared<Parts>(channel, std::move(settings));
   parts->tls = *tls;
+  if (!parts->settings.knock_secret.empty())
+    parts->guard = std::make_shared<PortGuard>(
+        channel, parts->settings.knock_secret, [owner = parts.get()](tcp::socket socket) { owner->take(std::move(socket)); },
+        [owner = parts.get()](const std::string& why) { owner->report_refusal(why, Reason::kNone); });
   const uint16_t wanted = parts->settings.port;
   const std::string& host = parts->settings.host;
   const bool everywhere = host == "*" || host == "0.0.0.0" || host == "::";
@@ -168,6 +179,7 @@ void TcpStoreProxy::begin(uint64_t attempt) {
 }
 
 void TcpStoreProxy::use_bare_keys() { parts_->bare_keys = true; }
+void TcpStoreProxy::forward_to(uint16_t port) { parts_->forwarder = std::make_unique<Forwarder>(port); }
 void TcpStoreProxy::end() { parts_->end(); }
 size_t TcpStoreProxy::connections() const { return parts_->sessions.size(); }
 

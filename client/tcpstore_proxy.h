@@ -44,6 +44,8 @@ class TcpStoreProxy {
     bool keep = false;
     /// Like on_refused, with the reason of the cluster's error, if there is one.
     std::function<void(const std::string& why, Reason reason)> on_refused_with_reason = {};
+    /// If it is set, only machines that have knocked with this text are served (client/store/port_guard.h).
+    std::string knock_secret = {};
   };
 
   /// Listens on IPv4, and on IPv6 if the machine has it; accepts after begin(). Unavailable: the port is taken.
@@ -59,6 +61,8 @@ class TcpStoreProxy {
   /// Torch's client puts "/" before each key. For connections that come from now on, the port removes it, so that they
   /// share keys with callers of rallypoint.v1.Store.
   void use_bare_keys();
+  /// Connections that come from now on lead to this port on loopback, where another store listens.
+  void forward_to(uint16_t port);
   /// Closes all connections; new ones wait for the next begin().
   void end();
   [[nodiscard]] size_t connections() const;

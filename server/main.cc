@@ -319,7 +319,7 @@ int main(int argc, char** argv) {
   if (!join_secret.is_ok()) return fail_to_read(join_secret.status());
   const auto users = read_users_from_files(options);
   if (!users.is_ok()) return fail_to_read(users.status());
-  storage::PosixFileSystem file_system;
+  storage::PosixFileSystem file_system(/*syncs=*/!is_embedded(options));
   const auto lock = DirectoryLock::create(file_system, options.data_dir);
   if (!lock.is_ok()) return fail(lock.status());
   if (Status status = finish_replacement(options, file_system); !status.is_ok()) return fail(status);

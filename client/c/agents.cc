@@ -110,6 +110,9 @@ rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out) {
                                         {"node", MessageAndText{&parsed.node, "host", &parsed.host}},
                                         {"config", &parsed.config},
                                         {"job_key", &parsed.job_key},
+                                        {"command_key", &parsed.command_key},
+                                        {"sort_name", &parsed.sort_name},
+                                        {"runs_with_peers", &parsed.runs_with_peers},
                                         {"dialect", &parsed.dialect},
                                         {"facts", &parsed.facts},
                                         {"take_over", &parsed.take_over},
@@ -190,6 +193,7 @@ rp_store* rp_store_open(rp_client* client, const char* settings, char** out) {
                                         {"host", &parsed.host},
                                         {"port", &port},
                                         {"keep", &parsed.keep},
+                                        {"knock_secret", &parsed.knock_secret},
                                         {"cert_file", &parsed.tls.cert_file},
                                         {"key_file", &parsed.tls.key_file},
                                         {"ca_file", &parsed.tls.ca_file},
@@ -224,6 +228,10 @@ int rp_store_port(rp_store* store) {
 
 void rp_store_begin(rp_store* store, uint64_t attempt) {
   store->client->loop.run([&] { store->proxy->begin(attempt); });
+}
+
+void rp_store_forward(rp_store* store, int port) {
+  store->client->loop.run([&] { store->proxy->forward_to(static_cast<uint16_t>(port)); });
 }
 
 void rp_store_end(rp_store* store) {

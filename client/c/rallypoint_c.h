@@ -98,6 +98,7 @@ void rp_poller_close(rp_poller* poller);
 // An agent of a run (client/rendezvous_client.h). settings: {"run", "node": {...}, "config": {...}, "job_key", "dialect",
 // "take_over", "members", "fenced", "resumable", "notes", "agrees_on_saves", "facts", "max_rounds_without_step"};
 // node, config and facts as in rendezvous.proto; an incarnation of 0 is replaced by a random one.
+// "command_key", "sort_name" and "runs_with_peers" are passed on in the JoinRequest.
 // node may also have "host", by which a drain finds the agent; it defaults to the name of this machine.
 rp_agent* rp_agent_open(rp_client* client, const char* settings, char** out);
 void rp_agent_join(rp_agent* agent, double timeout_s);
@@ -120,6 +121,7 @@ rp_store* rp_store_listen(rp_client* client, const char* run, int port, char** o
 rp_store* rp_store_listen_on(rp_client* client, const char* run, const char* host, int port, char** out);
 // The same with settings: {"run", "host", "port"}, and for TLS either {"cert_file", "key_file", "ca_file"}, {"psk"} or {"psk_file"}.
 // With "keep": true, what the clients write to attempt 0 stays until it is cleared.
+// With "knock_secret", it serves only machines that have knocked with that text (client/store/port_guard.h).
 rp_store* rp_store_open(rp_client* client, const char* settings, char** out);
 // Why the port has ended connections of workers since the last call, one reason a line; "" = it has not. The protocol has no
 // errors, so the caller should log them. It does not wait. At most 16 different reasons are kept.
@@ -130,6 +132,8 @@ int rp_store_port(rp_store* store);
 void rp_store_begin(rp_store* store, uint64_t attempt);
 // Before rp_store_begin(): the port removes the "/" that torch's client puts before each key, and adds it to listed keys.
 void rp_store_use_bare_keys(rp_store* store);
+// After rp_store_begin(): later connections lead to this port on loopback instead of the cluster's store.
+void rp_store_forward(rp_store* store, int port);
 void rp_store_end(rp_store* store);
 void rp_store_close(rp_store* store);
 

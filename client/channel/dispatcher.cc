@@ -217,8 +217,11 @@ void Dispatcher::on_login_ended(const Status& status) {
   }
 }
 
-bool Dispatcher::renew_token(const ChannelCall& call, const Status& error) {
-  return call.kind != ChannelCall::Kind::kLogin && login_.renew(call.token, error);
+bool Dispatcher::renew_token(const ChannelCall& call, const Status& error, const Connection* connection) {
+  if (call.kind == ChannelCall::Kind::kLogin) return false;
+  if (error.reason() != Reason::kJobTokenNeeded || connection == nullptr)
+    return login_.renew(call.token, error);
+  return login_.renew_for_job(call.token, connection->endpoint().host, connection->endpoint().port);
 }
 
 // ---- The end of a try ----
@@ -229,8 +232,9 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
   if (end.page_status != 0) on_page(connection.get(), end);
   const bool is_unavailable = end.status.code() == Code::kUnavailable;
   const bool is_overloaded = end.status.reason() == Reason::kOverloaded;
+  const bool is_other_job = end.status.reason() == Reason::kJobTokenNeeded && connection;
   if (end.answered) {
-    page_sources_.clear();
+    if (!is_other_job) page_sources_.clear();
     // A member's network threads answer at the deadline even if its node hangs.
     if (call.deadline && now >= *call.deadline) {
       on_answer_overdue(connection.get());
@@ -250,8 +254,13 @@ void Dispatcher::on_try_ended(ChannelCall& call, StreamSink::End end) {
   if (call.options.changes_last && call.first_sent)
     call.first_sent = std::max(*call.first_sent, now - kAnswerDelayMax);
 
-  if (end.answered && renew_token(call, end.status)) return retry_with_new_token(call, std::move(end.status));
+  if (end.answered && renew_token(call, end.status, connection.get()))
+    return retry_with_new_token(call, std::move(end.status));
+  // Another job may have taken the place of one embedded member, while the others still serve.
+  if (is_other_job) on_page(connection.get(), end);
   if (call.kind == ChannelCall::Kind::kStream) return finish(call, std::move(end.status));
+  if (is_other_job && end.status.code() == Code::kUnavailable && !call.options.contact)
+    return retry_later(call, std::move(end.status));
   if (end.status.is_ok() && !call.response)
     return finish(call, Status::internal("the server answered OK without a message"));
   const bool is_retry_safe = call.options.repeatable || !call.options.idempotency_key.empty() ||

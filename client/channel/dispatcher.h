@@ -45,7 +45,7 @@ class Dispatcher final : public std::enable_shared_from_this<Dispatcher>,
   /// Sends new and movable calls to another member, if there is one and `connection` is the current one.
   void leave_member(const Connection* connection, Dialer::Fault fault);
   /// Returns true if a new token can cure the call's error. The next try then gets one.
-  bool renew_token(const ChannelCall& call, const Status& error);
+  bool renew_token(const ChannelCall& call, const Status& error, const Connection* connection = nullptr);
   Dialer& dialer() { return dialer_; }
   [[nodiscard]] const Credentials& credentials() const { return login_.credentials(); }
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "client/channel/local_agent.h"
 #include "raft/base/option_text.h"
 #include "raft/base/reason.h"
 #include "rendezvous/rendezvous.pb.h"
@@ -53,6 +54,16 @@ bool Login::renew(Stamp used, const Status& error) {
   const bool lacked_token = used.is_empty && error.code() == Code::kPermissionDenied;
   if (!lacked_token && !is_token_rejection(error)) return false;
   if (state_ == State::kReady && used.logins == logins_) state_ = State::kNeeded;
+  return true;
+}
+
+bool Login::renew_for_job(Stamp used, const std::string& host, const std::string& port) {
+  if (used.logins != logins_) return true;
+  // An agent has brought its own key, and must not get that of another job.
+  std::string key = credentials_.token.starts_with("key-") ? "" : ask_local_agent(host, port);
+  if (key.empty() || key == token_) return false;
+  token_ = std::move(key);
+  ++logins_;
   return true;
 }
 

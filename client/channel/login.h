@@ -51,6 +51,8 @@ class Login {
   void start();
   /// Returns true if a newer token than `used` can cure the error. It then discards `used`.
   bool renew(Stamp used, const Status& error);
+  /// The same for a rejection by the embedded member at this endpoint (client/channel/local_agent.h).
+  bool renew_for_job(Stamp used, const std::string& host, const std::string& port);
 
  private:
   enum class State { kNeeded, kRunning, kReady };

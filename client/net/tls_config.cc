@@ -213,6 +213,9 @@ Status TlsConfig::set_own_certificate() {
 }
 
 void TlsConfig::set_verification() {
+  // Such a client trusts no CA, so a server cannot get by with a certificate in place of the key.
+  if (role_ == TlsRole::kClient && !material_.shared_key.empty())
+    return SSL_CTX_set_verify(handle(), SSL_VERIFY_PEER, nullptr);
   if (role_ == TlsRole::kServer ? material_.authorities.empty() : settings_.skip_verification) return;
   if (material_.authorities.empty()) trust_system_authorities(handle());
   for (const auto& authority : material_.authorities)
@@ -258,6 +261,19 @@ void TlsConfig::set_shared_key() {
   SSL_CTX_set_min_proto_version(handle(), TLS1_3_VERSION);
   SSL_CTX_set_ciphersuites(handle(), "TLS_AES_128_GCM_SHA256");
   SSL_CTX_set_psk_find_session_callback(handle(), find_shared_key);
+  SSL_CTX_set_psk_use_session_callback(handle(), offer_shared_key);
+}
+
+SSL_SESSION* TlsConfig::new_shared_key_session(SSL* connection) const {
+  constexpr unsigned char kAes128GcmSha256[] = {0x13, 0x01};
+  const std::string& key = material_.shared_key;
+  OpenSslPtr<SSL_SESSION> session(SSL_SESSION_new());
+  if (!session || SSL_SESSION_set1_master_key(
+                      session.get(), reinterpret_cast<const unsigned char*>(key.data()), key.size()) != 1)
+    return nullptr;
+  SSL_SESSION_set_cipher(session.get(), SSL_CIPHER_find(connection, kAes128GcmSha256));
+  SSL_SESSION_set_protocol_version(session.get(), TLS1_3_VERSION);
+  return session.release();
 }
 
 int TlsConfig::find_shared_key(SSL* connection, const unsigned char* identity, size_t size,
@@ -265,15 +281,17 @@ int TlsConfig::find_shared_key(SSL* connection, const unsigned char* identity, s
   const TlsConfig& self = *static_cast<TlsStream*>(SSL_get_app_data(connection))->config_;
   *found = nullptr;
   if (std::string(identity, identity + size) != self.settings_.psk_identity) return 1;
-  const std::string& key = self.material_.shared_key;
-  OpenSslPtr<SSL_SESSION> session(SSL_SESSION_new());
-  if (!session || SSL_SESSION_set1_master_key(
-                      session.get(), reinterpret_cast<const unsigned char*>(key.data()), key.size()) != 1)
-    return 0;
-  SSL_SESSION_set_cipher(session.get(), SSL_get_pending_cipher(connection));
-  SSL_SESSION_set_protocol_version(session.get(), TLS1_3_VERSION);
-  *found = session.release();
-  return 1;
+  *found = self.new_shared_key_session(connection);
+  return *found != nullptr ? 1 : 0;
+}
+
+int TlsConfig::offer_shared_key(SSL* connection, const EVP_MD*, const unsigned char** identity, size_t* size,
+                                SSL_SESSION** offered) {
+  const TlsConfig& self = *static_cast<TlsStream*>(SSL_get_app_data(connection))->config_;
+  *identity = reinterpret_cast<const unsigned char*>(self.settings_.psk_identity.data());
+  *size = self.settings_.psk_identity.size();
+  *offered = self.new_shared_key_session(connection);
+  return *offered != nullptr ? 1 : 0;
 }
 
 bool TlsConfig::revokes_any(std::string_view ids) const {

@@ -52,6 +52,9 @@ class TlsConfig {
   // OpenSSL calls these.
   static int verify_chain(X509_STORE_CTX* store, void* self);
   static int keep_session(SSL* connection, SSL_SESSION* session);
+  [[nodiscard]] SSL_SESSION* new_shared_key_session(SSL* connection) const;
+  static int offer_shared_key(SSL* connection, const EVP_MD* digest, const unsigned char** identity,
+                              size_t* size, SSL_SESSION** offered);
   static int find_shared_key(SSL* connection, const unsigned char* identity, size_t size,
                              SSL_SESSION** found);
 

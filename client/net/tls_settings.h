@@ -34,8 +34,8 @@ struct TlsSettings {
   bool skip_verification = false;
   /// If this is false, every handshake is a full one, and a server sends no tickets.
   bool resume_sessions = true;
-  /// A server may have a pre-shared key in place of certificates, as PyTorch's TCPStore does. The file holds
-  /// the raw key, and clients must use TLS 1.3 and this identity.
+  /// Both sides may have a pre-shared key in place of certificates, as PyTorch's TCPStore does. The file
+  /// holds the raw key. They use TLS 1.3, and the client sends this identity.
   std::string psk_file;
   std::string psk_identity;
   /// The pre-shared key itself, in place of psk_file.

@@ -96,6 +96,7 @@ void RendezvousSession::send_join(uint64_t after_round) {
   // The servers' default is shorter, and it is part of the replicated rules.
   if (!settings_.config.has_heartbeat_ms()) request.mutable_config()->set_heartbeat_ms(liveness::kDefaultHeartbeat.us / 1000);
   request.set_job_key(settings_.job_key);
+  request.set_command_key(settings_.command_key);
   request.set_dialect(settings_.dialect);
   if (settings_.facts.ByteSizeLong() != 0) *request.mutable_facts() = settings_.facts;
   request.set_after_round(after_round);
@@ -105,6 +106,8 @@ void RendezvousSession::send_join(uint64_t after_round) {
   request.set_max_rounds_without_step(settings_.max_rounds_without_step);
   if (!settings_.host.empty()) request.mutable_traits()->set_host(settings_.host);
   if (settings_.resumable) request.mutable_traits()->set_resumes(true);
+  if (!settings_.sort_name.empty()) request.mutable_traits()->set_sort_name(settings_.sort_name);
+  if (settings_.runs_with_peers) request.mutable_traits()->set_runs_with_peers(true);
   const Duration timeout = join_until_ ? std::max(*join_until_ - last_seen_, Duration::micros(1)) : Duration();
   // The same incarnation asking again is the same join, so the channel may carry it from member to member.
   send(kJoinMethod, request.SerializeAsString(), true, timeout, held_);

@@ -71,6 +71,9 @@ class RendezvousSession {
     uint32_t max_rounds_without_step = 0;  ///< as in JoinRequest; 0 = never
     std::string host = {};  ///< for drains; RendezvousClient takes the name of this machine if it is empty
     bool notes = false;     ///< the caller wants kNote
+    std::string command_key = {};  ///< as in JoinRequest
+    std::string sort_name = {};    ///< this and the next one: as in AgentTraits
+    bool runs_with_peers = false;
   };
 
   enum class State : uint8_t {

@@ -65,7 +65,8 @@ auto retrying(Call call) {
 
 class PosixFile final : public File {
  public:
-  PosixFile(int descriptor, std::string path) : descriptor_(descriptor), path_(std::move(path)) {}
+  PosixFile(int descriptor, std::string path, bool syncs)
+      : descriptor_(descriptor), path_(std::move(path)), syncs_(syncs) {}
   ~PosixFile() override { ::close(descriptor_); }
 
   Status write_at(uint64_t offset, std::string_view data) override {
@@ -125,7 +126,7 @@ class PosixFile final : public File {
   }
 
   Status sync() override {
-    if (retrying([&] { return ::fdatasync(descriptor_); }) < 0)
+    if (syncs_ && retrying([&] { return ::fdatasync(descriptor_); }) < 0)
       return error_status(errno, "fdatasync", path_);
     return Status::ok();
   }
@@ -147,6 +148,7 @@ class PosixFile final : public File {
   int descriptor_;
   std::string path_;
   std::vector<iovec> vectors_;  // kept for its memory
+  const bool syncs_;
 };
 
 /// Whole blocks past the page cache. The last block of a write is written again with what comes next, from a copy that
@@ -155,7 +157,7 @@ class AppendedFile final : public File {
  public:
   /// Takes `direct`, a descriptor with O_DIRECT of the same file.
   AppendedFile(std::unique_ptr<File> file, int direct, const std::string& path)
-      : file_(std::move(file)), direct_(direct, path) {}
+      : file_(std::move(file)), direct_(direct, path, /*syncs=*/true) {}
 
   Status write_at(uint64_t offset, std::string_view data) override {
     return write_at(offset, std::vector<std::string_view>{data});
@@ -255,7 +257,7 @@ int flags_of(FileSystem::Mode mode) {
 
 Result<std::unique_ptr<File>> PosixFileSystem::open_appended(const std::string& path, Mode mode) {
   auto file = open(path, mode);
-  if (!file.is_ok()) return file;
+  if (!file.is_ok() || !syncs_) return file;
   const int direct = retrying([&] { return ::open(path.c_str(), O_CLOEXEC | O_WRONLY | O_DIRECT); });
   if (direct < 0) return file;
   return std::unique_ptr<File>(std::make_unique<AppendedFile>(std::move(*file), direct, path));
@@ -265,7 +267,7 @@ Result<std::unique_ptr<File>> PosixFileSystem::open(const std::string& path, Mod
   const int descriptor =
       retrying([&] { return ::open(path.c_str(), flags_of(mode), file_modes::for_file()); });
   if (descriptor < 0) return error_status(errno, "open", path);
-  return std::unique_ptr<File>(std::make_unique<PosixFile>(descriptor, path));
+  return std::unique_ptr<File>(std::make_unique<PosixFile>(descriptor, path, syncs_));
 }
 
 Status PosixFileSystem::create_directories(const std::string& path) {
@@ -336,7 +338,7 @@ Status PosixFileSystem::sync_directory(const std::string& path) {
   const std::string name = path.empty() ? "." : path;
   const int descriptor = retrying([&] { return ::open(name.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC); });
   if (descriptor < 0) return error_status(errno, "open", name);
-  const int result = retrying([&] { return ::fsync(descriptor); });
+  const int result = syncs_ ? retrying([&] { return ::fsync(descriptor); }) : 0;
   const int error = errno;
   ::close(descriptor);
   return result < 0 ? error_status(error, "fsync", name) : Status::ok();

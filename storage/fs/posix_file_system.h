@@ -1,4 +1,4 @@
-// PosixFileSystem: the real files. Thread safe in itself (it holds no state); a File belongs to one thread at
+// PosixFileSystem: the real files. Thread safe in itself (its state never changes); a File belongs to one thread at
 // a time.
 //
 // Errors name the call, the path and what to do. ENOSPC and EDQUOT are ResourceExhausted, EIO is DataLoss, a
@@ -13,6 +13,10 @@ namespace rallypoint::storage {
 
 class PosixFileSystem : public FileSystem {
  public:
+  PosixFileSystem() = default;
+  /// Without `syncs`, files outlast the end of this process, but not that of the machine.
+  explicit PosixFileSystem(bool syncs) : syncs_(syncs) {}
+
   Result<std::unique_ptr<File>> open(const std::string& path, Mode mode) override;
   /// Writes whole blocks with O_DIRECT: a write and sync of 20 kB takes 81 us instead of 107, and 26 us of CPU instead of
   /// 40. A file system that can't do it gets ordinary writes.
@@ -27,6 +31,9 @@ class PosixFileSystem : public FileSystem {
   Status sync_directory(const std::string& path) override;
   Result<uint64_t> size_of_all(const std::string& path) override;
   Result<Space> space(const std::string& path) override;
+
+ private:
+  bool syncs_ = true;
 };
 
 }  // namespace rallypoint::storage

@@ -16,6 +16,7 @@ Gate::Gate(const Options& options, const Backend& backend, std::optional<JwtKey>
                      Duration::seconds(static_cast<int64_t>(options.auth_token_ttl)), std::move(jwt),
                      static_cast<int>(options.bcrypt_cost)) {
   authenticator_.is_required = options.requires_authentication();
+  authenticator_.tokens.set_job_key(options.job_key);
   authenticator_.tokens.report_refusals_to([](std::string_view text, bool is_routine) {
     log(is_routine ? LogLevel::kInfo : LogLevel::kWarning, text);
   });

@@ -2,8 +2,11 @@
 
 #include <strings.h>
 
+#include <utility>
+
 #include "raft/base/base64.h"
 #include "raft/base/option_text.h"
+#include "raft/base/reason.h"
 #include "server/clients/auth/coarse_clock.h"
 #include "server/clients/auth/crypto.h"
 
@@ -48,6 +51,9 @@ Admission::Admission(Authenticator& authenticator, const Backend& backend, Reque
     const size_t colon = pair.find(':');
     password_ = Password{pair.substr(0, colon), colon == std::string::npos ? "" : pair.substr(colon + 1)};
   }
+  if (!authenticator.tokens.has_job_key()) return;
+  lacks_job_token_ = !authenticator.tokens.admits_to_job(std::exchange(token_, {}));
+  password_.reset();
 }
 
 std::string Admission::claimed_user() const {
@@ -87,6 +93,7 @@ Status Admission::decide(const auth::Policy& policy, auth::Caller caller) {
 bool Admission::try_at_once() {
   requester_.set_caller(auth::Caller::kAnonymous);
   if (permission_ == Permission::kOpen) return true;
+  if (lacks_job_token_) return false;
   const bool is_catching_up = backend_.is_catching_up();
   const auth::Policy& policy = current_policy(backend_);
   if (may_lack_our_user(is_catching_up, policy) || awaits_authentication(policy)) return false;
@@ -106,6 +113,10 @@ void Admission::begin(Call call) {
 }
 
 std::optional<Status> Admission::on_reply(const Reply& reply) {
+  if (lacks_job_token_)
+    return Status(Code::kUnauthenticated,
+                  "this member belongs to a training job, and needs the token of that job",
+                  Reason::kJobTokenNeeded);
   const bool is_catching_up = backend_.is_catching_up();
   const auth::Policy& policy = current_policy(backend_);
   Status status = status_of(reply);

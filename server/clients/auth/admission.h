@@ -56,6 +56,7 @@ class Admission {
   const Permission permission_;
   std::string_view token_;
   std::optional<Password> password_;
+  bool lacks_job_token_ = false;
   Call call_;
   Status barrier_;
   std::optional<auth::Caller> checked_login_;  ///< Set once the password is with the worker.

@@ -70,6 +70,8 @@ std::string_view text_claim(const boost::json::object& claims, const char* name)
   return claim != nullptr && claim->is_string() ? std::string_view(claim->get_string()) : std::string_view();
 }
 
+constexpr size_t kJobTokenBytes = 18;
+
 }  // namespace
 
 Tokens::Tokens(const ClusterId& cluster_id, Duration simple_ttl, std::optional<JwtKey> jwt)
@@ -90,6 +92,16 @@ std::string Tokens::sign(const auth::Policy& policy, Kind kind, auth::Caller pri
 
 std::string Tokens::issue_for_run(const auth::Policy& policy, auth::Caller principal) const {
   return sign(policy, Kind::kRun, principal, Instant());
+}
+
+std::string Tokens::job_token() const {
+  const std::string signature = crypto::hmac("SHA256", job_key_, id_text(uint64_t{cluster_id_}));
+  return static_cast<char>(Kind::kJob) + to_base64url(signature.substr(0, kJobTokenBytes));
+}
+
+bool Tokens::admits_to_job(std::string_view key_or_token) const {
+  return crypto::secrets_equal(key_or_token, job_key_) ||
+         (cluster_id_ != 0 && crypto::secrets_equal(key_or_token, job_token()));
 }
 
 Result<std::string> Tokens::issue_for_login(const auth::Policy& policy, const auth::User& user, Instant now) {

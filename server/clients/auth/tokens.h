@@ -7,6 +7,9 @@
 //   JWT            also ends at its claim "exp"; its claim "login" is signed like a simple token
 //   run token      has no time limit of its own
 //
+// An embedded member has no users. It admits the key of its job, which the agents derive from their command,
+// and one token for people. That token is as random as the cluster's id, and does not reveal the key.
+//
 // Thread safe. A token that the calling thread has verified recently costs neither a lock nor a signature.
 #pragma once
 
@@ -38,6 +41,13 @@ class Tokens {
   /// Returns the token's principal, or kBadToken.
   auth::Caller verify(const auth::Policy& policy, std::string_view token, Instant now);
 
+  /// Makes this an embedded member, unless the key is empty. Call it before clients connect.
+  void set_job_key(std::string key) { job_key_ = std::move(key); }
+  [[nodiscard]] bool has_job_key() const { return !job_key_.empty(); }
+  /// These two require has_job_key().
+  [[nodiscard]] std::string job_token() const;
+  [[nodiscard]] bool admits_to_job(std::string_view key_or_token) const;
+
   /// Gets the cause and the remedy when a correctly signed JWT is refused for its time or audience, once a
   /// minute for each cause. The text has nothing of the token. Set it before clients connect.
   using RefusalReport = std::function<void(std::string_view text, bool is_routine)>;
@@ -45,7 +55,7 @@ class Tokens {
 
  private:
   enum class Refusal : uint8_t { kNone, kNoEnd, kNotYetValid, kExpired, kLoginExpired, kAudience, kCount };
-  enum class Kind : char { kSimple = 's', kRun = 'r', kInJwt = 'j' };
+  enum class Kind : char { kSimple = 's', kRun = 'r', kInJwt = 'j', kJob = 't' };
   struct Verified {
     auth::Caller caller = auth::Caller::kBadToken;
     Instant expires;
@@ -75,6 +85,7 @@ class Tokens {
   const ClusterId cluster_id_;
   const Duration simple_ttl_;
   const std::optional<JwtKey> jwt_;
+  std::string job_key_;
   RefusalReport report_;
   std::mutex mutex_;
   std::array<Instant, static_cast<size_t>(Refusal::kCount)> reported_at_{};

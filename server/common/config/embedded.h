@@ -4,9 +4,12 @@
 //   - It ignores signals. It ends with its parent, and then removes its folder
 //     (server/common/system/parent.h).
 //   - It takes no answer from an ordinary member, and that takes none from it. So neither joins the other.
+//   - It serves only clients with the key or the token of its job (server/clients/auth/tokens.h), and only
+//     peers with that key.
 //   - It recovers a lost quorum by itself when all members answer, because it has no operator.
-//   - Its clients' writes wait for cluster version 7, so that the first round has all features.
-//   - Its buffers and preallocated files are small, because its folder is usually in memory.
+//   - Its clients' writes wait for the newest cluster version, so that the first round has all features.
+//   - It never syncs its log: a checkpoint may keep the disk busy, and no data outlasts the machine's start.
+//   - Its buffers and preallocated files are small, because its folder may be in memory.
 //   - Its reserve is small, and it allocates its room at the start (server/lifecycle/member/disk_watcher.h).
 //
 // The flag sets the cluster token, whose hash every member already tells its peers.
@@ -21,6 +24,8 @@
 namespace rallypoint::server {
 
 inline constexpr std::string_view kEmbeddedToken = "embedded in the agents of a training job";
+/// The agent passes the key of its job in this variable, because other users can read the arguments.
+inline constexpr std::string_view kEmbeddedKeyVariable = "EMBEDDED_JOB_KEY=";
 /// Only a folder with such a name is ever removed.
 inline constexpr std::string_view kEmbeddedFolderPrefix = "rallypoint-embedded-";
 /// The largest memtable, and the largest segment of the log.

@@ -196,6 +196,8 @@ ParsedOptions parse_options(const std::vector<std::string>& args, const std::vec
   }
   image.complete(values, findings);
   check_unknown_variables(image.environment(), values, findings);
+  for (const std::string& entry : environment)
+    if (embedded && entry.starts_with(kEmbeddedKeyVariable)) options.job_key = entry.substr(kEmbeddedKeyVariable.size());
   interpret({values, options, mistake, findings.warnings});
   check_empty_data_dir(environment, values, options.data_dir, findings);
   read_root_password(environment, options, findings);

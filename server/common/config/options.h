@@ -129,6 +129,7 @@ struct Options {
   bool logs_json = false;
   uint64_t warning_apply_us = 0;             ///< a request that takes longer to apply is logged
   uint64_t warning_request_us = 0;           ///< likewise from its arrival to its answer
+  std::string job_key;                       ///< of an embedded member, which serves only that job (embedded.h)
   bool exit_with_parent = false;             ///< RALLYPOINT_EXIT_WITH_PARENT=1: end when the parent process ends
   PortTls client_tls;                        ///< also for the metrics and TCPStore ports
   PortTls peer_tls;

@@ -127,7 +127,8 @@ void apply_tls_rules(const OptionReading& reading) {
     require_tls_option(reading, "peer-client-cert-file", "peer-cert-file");
 
   check_url_schemes(reading, "listen-client-urls", options.listen_client_urls, options.client_tls, client);
-  check_url_schemes(reading, "listen-peer-urls", options.listen_peer_urls, options.peer_tls, peer);
+  if (options.job_key.empty())
+    check_url_schemes(reading, "listen-peer-urls", options.listen_peer_urls, options.peer_tls, peer);
   check_url_schemes(reading, "listen-client-http-urls", options.listen_client_http_urls, options.client_tls,
                     client);
   for (const Url& url : options.listen_metrics_urls)

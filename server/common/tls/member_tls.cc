@@ -72,6 +72,13 @@ Status load_client_contexts(const Options& options, MemberTls& tls) {
 Status load_peer_contexts(const Options& options, MemberTls& tls) {
   net::TlsSettings settings = options.peer_tls.settings;
   settings.resume_sessions = false;  // These connections are few and long.
+  if (!options.job_key.empty() && std::ranges::any_of(options.listen_peer_urls, &Url::is_tls)) {
+    settings.psk = options.job_key;
+    settings.psk_identity = "rallypoint.embedded";
+    RALLY_RETURN_IF_ERROR(
+        load_context("connections from peers", net::TlsRole::kServer, settings, tls.from_peers));
+    return load_context("connections to peers", net::TlsRole::kClient, settings, tls.to_peers);
+  }
   if (options.peer_tls.is_automatic)
     RALLY_RETURN_IF_ERROR(use_self_signed(options, "peer", options.listen_peer_urls,
                                           options.initial_advertise_peer_urls, settings));

@@ -3,7 +3,7 @@
 // The spare file holds space that the member gives to itself when another program has filled the disk, so
 // that it can still start, delete and compact. Only a disk with little free space has one.
 //
-// An embedded member shares /dev/shm with its job's loaders, which may fill it. So it always has a spare
+// An embedded member shares its disk with its job's checkpoints, which may fill it. So it always has a spare
 // file, which counts as free space. It takes from that file what it needs, and fills the file up when there
 // is room.
 //

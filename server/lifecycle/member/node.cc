@@ -61,7 +61,7 @@ NodeSettings settings_from(const Options& options, unsigned wanted_size, WorkTim
   settings.requests.memory_quota_bytes = settings.requests.v3.quota_bytes;
   settings.requests.keeps_store_keys = options.keep_store_keys;
   settings.requests.compat = options.compat;
-  if (is_embedded(options)) settings.version_for_writes = since::kHolds;
+  if (is_embedded(options)) settings.version_for_writes = kNewestClusterVersion;
   settings.requests.v3.watch.fragment_bytes = options.max_request_bytes;
   settings.requests.v3.watch.progress_every = Duration::millis(static_cast<int64_t>(options.watch_progress_notify_ms));
   for (const Url& url : options.advertise_client_urls) settings.client_urls.push_back(url.to_string());

@@ -56,7 +56,15 @@ export function asApiError(error: unknown): ApiError {
 
 export const token = remembered("sessionStorage", "token", "");
 /** Why the login form is shown, if it is. */
-export const loginReason = new Store<"required" | "expired" | "chosen" | undefined>(undefined);
+export const loginReason = new Store<"required" | "expired" | "chosen" | "job" | undefined>(undefined);
+/** True if the token is that of an embedded job. Commands need it too. */
+export const isJobToken = remembered("sessionStorage", "isJobToken", "");
+
+export function takeJobToken(text: string): void {
+  token.set(text);
+  isJobToken.set("true");
+  loginReason.set(undefined);
+}
 
 export function credentials(): Record<string, string> {
   return token.get() === "" ? {} : { Authorization: token.get() };
@@ -117,6 +125,7 @@ export async function call<Value>(path: string, request: object, decode: Decoder
   const reason = sentReason ?? reasonOfText(text);
   // etcd's API reports missing credentials as an invalid argument.
   if (code === kCode.unauthenticated || reason === "USER_EMPTY") {
+    if (reason === "JOB_TOKEN_NEEDED") loginReason.set("job");
     askForLogin();
     throw new ApiError(kCode.unauthenticated, text, true, reason);
   }

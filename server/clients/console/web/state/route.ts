@@ -1,5 +1,6 @@
 // Routes have the form #/page?name=value. They follow the "#", so a proxy needs no rules for them. Names are always
 // parameters, so no character in a name has a meaning.
+import { takeJobToken } from "../api/client";
 import { Store, useStore } from "./store";
 
 export type Parameters = Record<string, string | undefined>;
@@ -11,7 +12,13 @@ export interface Route {
 
 function parse(): Route {
   const [, page = "", query = ""] = /^#?\/?([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
-  return { page, parameters: Object.fromEntries(new URLSearchParams(query)) };
+  const { token, ...parameters } = Object.fromEntries(new URLSearchParams(query));
+  if (token !== undefined) {
+    // The agents of an embedded job print it in the address. It must not get into bookmarks and copied links.
+    takeJobToken(token);
+    history.replaceState(null, "", link(page, parameters));
+  }
+  return { page, parameters };
 }
 
 const route = new Store(parse());
