@@ -52,6 +52,7 @@ _SIGNATURES: dict[str, tuple[Any, ...]] = {
     "rp_store_refusals": (c_void_p, c_void_p),
     "rp_store_use_bare_keys": (None, c_void_p),
     "rp_store_begin": (None, c_void_p, c_uint64),
+    "rp_store_forward": (None, c_void_p, c_int),
     "rp_store_close": (None, c_void_p),
     "rp_lighthouse_open": (c_void_p, c_void_p, c_char_p, _OUT),
     "rp_lighthouse_port": (c_int, c_void_p),

@@ -286,5 +286,10 @@ class StorePort:
         with self._handle as pointer:
             lib().rp_store_begin(pointer, attempt)
 
+    def forward_to(self, port: int) -> None:
+        """Later connections of this attempt lead to another store, on loopback."""
+        with self._handle as pointer:
+            lib().rp_store_forward(pointer, port)
+
     def close(self) -> None:
         self._handle.release()

@@ -15,8 +15,12 @@ _POLL_SECONDS = 0.25
 
 
 class LoggingPort(_native.StorePort):
-    def __init__(self, native: _native.Native, run: str, port: int = 0, host: str = "", keep: bool = False) -> None:
-        super().__init__(native, {"run": run, "port": port, "host": host, "keep": keep, **_torch_versions.store_tls()})
+    def __init__(
+        self, native: _native.Native, run: str, port: int = 0, host: str = "", keep: bool = False, secret: str = ""
+    ) -> None:
+        """With a secret, it serves only machines that have knocked."""
+        settings = {"run": run, "port": port, "host": host, "keep": keep, "knock_secret": secret}
+        super().__init__(native, {**settings, **_torch_versions.store_tls()})
         self._run = run
         self._closed = threading.Event()
         threading.Thread(target=self._poll, name="rallypoint-store", daemon=True).start()

@@ -8,6 +8,7 @@ from __future__ import annotations
 import datetime
 import functools
 import os
+import socket
 import warnings
 from typing import Any
 
@@ -81,11 +82,15 @@ def connect(port: int, seconds: float = 300.0, host: str = "127.0.0.1") -> Any:
     return dist.TCPStore(host, port, None, False, datetime.timedelta(seconds=seconds), **client_options())
 
 
-def serve(port: int) -> Any:
-    """Returns torch's own TCPStore, which listens on all addresses until it is freed. Port 0 takes a free one."""
+def serve(is_private: bool) -> Any:
+    """Returns torch's own TCPStore on a free port. Before 2.1, even a private one listens on all addresses."""
     import torch.distributed as dist
 
-    return dist.TCPStore("127.0.0.1", port, None, True, datetime.timedelta(seconds=30), **client_options())
+    port, options = 0, client_options()
+    if is_private and "master_listen_fd" in (dist.TCPStore.__init__.__doc__ or ""):
+        listener = socket.create_server(("127.0.0.1", 0), backlog=socket.SOMAXCONN)
+        port, options["master_listen_fd"] = listener.getsockname()[1], listener.detach()
+    return dist.TCPStore("127.0.0.1", port, None, True, datetime.timedelta(seconds=30), **options)
 
 
 def rendezvous_result(own_port: int, rank: int, nodes: int, master: tuple[str, int]) -> Any:

@@ -1,5 +1,6 @@
 """What --rdzv_conf may say: settings of the run, by names and units for people, and of the agent."""
 import difflib
+import ipaddress
 import math
 import re
 from typing import Any, Dict, List, NamedTuple, Optional, Tuple
@@ -86,25 +87,25 @@ KEYS: Dict[str, Dict[str, Key]] = {
             "the order of these labels.",
         ),
         "rank_order": Key(
-            "`text`", _one_of("rank_order"),
-            "With `numeric`, the first round puts `gpu9` before `gpu10`, as the current c10d does. That adds a last "
-            "`topology` label. Set it on all nodes. Writing `text` silences the warning of an embedded job that its "
-            "order differs from c10d's.",
+            "that of the installed c10d", _one_of("rank_order"),
+            "How the first round orders the nodes. `numeric` puts `gpu9` before `gpu10`, by adding a last `topology` "
+            "label. `text` compares their names as text. Set it on all nodes.",
         ),
         "job_key": Key(
-            "none", "up to 4096 bytes",
-            "An agent is refused if its value differs from that of the job's other agents. This keeps out another job "
-            "that uses the same --rdzv_id by mistake. An embedded job derives a default from its hosts or its port.",
+            "a hash of the script's name, its arguments and --nnodes", "up to 4096 bytes",
+            "An agent is refused if its key differs from that of the job's other agents. Set the same text on all "
+            "nodes if their commands differ. In a command with --master_addr or --node_rank, the default leaves the "
+            "arguments out.",
         ),
         "take_over": Key(
             "`false`", "`true`, `false`",
-            "With `true`, this agent gets its node's name at once. Use it only if you know that the previous agent of "
-            "that name is gone.",
+            "With `true`, this agent gets its node's name at once, and no round waits for that node's last workers. "
+            "Use it only if you know that they are gone.",
         ),
         "reopen": Key(
             "not set", "`true`, `false`",
-            "Whether this launch may run a job again that has ended. If the key is not set, it may, unless the job "
-            "was cancelled.",
+            "Whether this launch may run a job again that has ended. If the key is not set, a cancelled job stays "
+            "cancelled, and a success stands until agents with the same command fill the maximum of --nnodes.",
         ),
         "local_world_size": Key(
             "--nproc_per_node", "1 to 4096",
@@ -125,6 +126,11 @@ KEYS: Dict[str, Dict[str, Key]] = {
         "master_port": Key(
             "a free port from 15100 to 18990", "0 to 65535",
             "MASTER_PORT, if this node has rank 0. 0 means the default.",
+        ),
+        "store_clients": Key(
+            "none", "addresses or networks with `+` between them",
+            "Further machines that MASTER_PORT admits, such as `10.1.2.3+172.17.0.0/16`. Those of the job need not be "
+            "listed.",
         ),
     },
     "Hangs and progress": {
@@ -255,9 +261,8 @@ KEYS: Dict[str, Dict[str, Key]] = {
             "means the default.",
         ),
         "member_dir": Key(
-            "`/dev/shm`", "a folder",
-            "Where the member creates its temporary folder. If `/dev/shm` has at most 1 GiB free and `TMPDIR` has "
-            "more room, the default is `TMPDIR`.",
+            "`TMPDIR`", "a folder",
+            "Where the member creates its temporary folder.",
         ),
         "report_dir": Key(
             "--log_dir", "a folder, or `/dev/null`",
@@ -325,6 +330,7 @@ _SECONDS = {name: (key.field, key.hint) for name, key in _ALL.items() if key.fie
 _NUMBERS = {name: (key.field, key.hint) for name, key in _ALL.items() if key.field and name not in _SECONDS}
 _OTHERS = [name for name, key in _ALL.items() if not key.field and name not in IGNORED]
 _LIGHTHOUSE_KEYS = {name: key.hint for name, key in KEYS["torchft"].items()}
+_SWITCHES = [name for name, key in _ALL.items() if key.allowed in ("`true`, `false`", "`on`, `off`")]
 _HEARTBEAT_DEFAULT_MS = 30_000
 
 
@@ -342,10 +348,16 @@ def is_known(key: str) -> bool:
     return any(main_key(key) in keys for keys in (_SECONDS, _NUMBERS, _OTHERS, IGNORED))
 
 
+def similar_key(key: str) -> str:
+    """Returns the known key that this one resembles, or nothing."""
+    known = [*_SECONDS, *_NUMBERS, *_OTHERS, *ALIASES, "store_type"]
+    return "".join(difflib.get_close_matches(key.lower().replace("-", "_"), known, 1, 0.8))
+
+
 def hint_for(key: str, config: Dict[str, Any]) -> str:
     """Returns the end of a message about an unknown key."""
-    if similar := difflib.get_close_matches(key, [*_SECONDS, *_NUMBERS, *_OTHERS], 1, 0.8):
-        return f". Did you mean {similar[0]}?"
+    if similar := similar_key(key):
+        return f". Did you mean {similar}?"
     if "check_command" in config or "warm_imports" in config:
         return ". A comma ends a value, so put a command with commas into a script, and + between modules."
     return ""
@@ -383,11 +395,19 @@ def _whole_number(key: str, value: Any, most: int) -> int:
     return int(value)
 
 
-def _switch(key: str, value: Any) -> bool:
+def parse_switch(name: str, value: Any) -> bool:
+    """`name` says where the user has written the value."""
     text = str(value).strip().lower()
     if text not in ("1", "true", "t", "yes", "y", "on", "0", "false", "f", "no", "n", "off"):
-        raise InvalidArgument(f"--rdzv_conf: {key}={value!r} is not true or false")
+        raise InvalidArgument(f"{name}={value!r} is not true or false")
     return text not in ("0", "false", "f", "no", "n", "off")
+
+
+def _networks(key: str, value: Any) -> List[str]:
+    try:
+        return [str(ipaddress.ip_network(text, strict=False)) for text in re.findall(r"[^\s+;,]+", str(value))]
+    except ValueError as error:
+        raise InvalidArgument(f"--rdzv_conf: {key}: {error}; write it as in {key}=10.1.2.3+172.17.0.0/16") from None
 
 
 def _module_names(key: str, value: Any) -> List[str]:
@@ -430,8 +450,10 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
         elif key in ("password", "token") or (key == "user" and ":" in str(value) and "password_file" not in config):
             raise InvalidArgument("--rdzv_conf appears in process lists and in torchrun's log, so it takes no password or token; "
                                   "use password_file=PATH, RALLYPOINT_PASSWORD or RALLYPOINT_TOKEN")
-        elif key == "diagnosis":
-            others[key] = _switch(key, value)
+        elif key in _SWITCHES:
+            others[key] = parse_switch(f"--rdzv_conf: {key}", value)
+        elif key == "store_clients":
+            others[key] = _networks(key, value)
         elif key == "suspect_after":
             others[key] = _positive_seconds(key, value)
         elif key in _CHOICES:
@@ -444,8 +466,6 @@ def check(config: Dict[str, Any]) -> Tuple[Dict[str, int], Dict[str, Any]]:
             others[key] = _whole_number(key, value, 65535)
         elif key == "max_rounds_without_step":
             others[key] = _whole_number(key, value, 100)
-        elif key in ("warm_restarts", "restart_after_signal"):
-            others[key] = _switch(key, value)
         elif key == "warm_imports":
             others[key] = _module_names(key, value)
         elif key == "check_timeout":

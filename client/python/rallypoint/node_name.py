@@ -26,15 +26,9 @@ def _address(key: str) -> bytes:
     return b"\0rallypoint/" + hashlib.sha256(key.encode()).hexdigest().encode()
 
 
-def is_held(key: str) -> bool:
-    """Returns whether a living process of this host has claimed the key."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
-        return probe.connect_ex(_address(key)) == 0
-
-
-def claim(key: str) -> "socket.socket | None":
+def claim(key: str, kind: int = socket.SOCK_DGRAM) -> "socket.socket | None":
     """Returns what holds the key until it is closed, or None if another process of this host holds it."""
-    mark = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    mark = socket.socket(socket.AF_UNIX, kind)
     try:
         mark.bind(_address(key))
     except OSError as error:

@@ -9,6 +9,7 @@ import warnings
 from collections.abc import Mapping
 from typing import Any, Union
 
+from .conf import parse_switch
 from .errors import InvalidArgument
 
 Path = Union[str, "os.PathLike[str]"]
@@ -93,13 +94,9 @@ def environment_settings() -> dict[str, str]:
     return {name: value for name, value in found.items() if value}
 
 
-def is_true(value: object) -> bool:
-    return str(value).lower() in ("1", "true", "t", "yes", "y")
-
-
 def _tls_of(settings: Mapping[str, str]) -> Tls | None:
     ca_cert, cert, key, server_name, skip = map(settings.get, TLS_SETTINGS)
-    tls = Tls(ca_cert, cert, key, server_name or "", is_true(skip))
+    tls = Tls(ca_cert, cert, key, server_name or "", parse_switch(variable_of(TLS_SETTINGS[-1]), skip or "false"))
     return None if tls == Tls() else tls
 
 

@@ -27,15 +27,16 @@ from ._agent.credentials import agent_security
 from ._agent.embedded.cluster import EmbeddedCluster
 from ._agent.failures import describe_exit, shortened
 from ._agent.join_errors import print_without_traceback
+from ._agent.job_key import command_key
 from ._agent.leaving import Leaving
 from ._agent.lighthouse import AgentLighthouse
 from ._agent.membership import Membership, log
-from ._agent.rank_order import topology_labels, warn_if_unlike_c10d
+from ._agent.rank_order import sort_name, topology_labels
 from ._agent.restarts import wants_warm_restarts
 from ._agent.round_setup import Master, RoundSetup
 from ._agent.slurm import shell_warning
 from ._agent.supervisor import Supervisor
-from ._agent.torch_adapter import Feature, TorchAgent, sorts_hosts_by_number
+from ._agent.torch_adapter import Feature, TorchAgent
 from ._agent.torch_adapter import dialect as _dialect
 from ._torch_versions import rendezvous_api
 from ._worker.compat import read_compat
@@ -53,7 +54,7 @@ from .errors import (  # noqa: F401
     Unavailable,
 )
 from .jobs import FINAL  # noqa: F401
-from .security import is_true as _is_true
+from .security import Security
 
 
 class RallypointRendezvousHandler:
@@ -72,7 +73,7 @@ class RallypointRendezvousHandler:
     ) -> None:
         run_config, options = _conf(conf or {})
         torch_adapter.check_agent_class(is_fenced := options.get("on_lost") != "continue")
-        security = agent_security(options, endpoints, run)
+        security = Security(token=_embedded.settings.key) if _embedded else agent_security(options, endpoints, run)
         self._lighthouse = AgentLighthouse(options, endpoints, security)
         _torch_versions.store_tls()  # Wrong settings must fail before this node joins a round.
         for note in _conf_notes(options):
@@ -93,8 +94,11 @@ class RallypointRendezvousHandler:
             },
             "config": {"min_nodes": min_nodes, "max_nodes": max_nodes, **run_config},
             "job_key": options.get("job_key", ""),
+            "command_key": "" if "job_key" in options else command_key(run, min_nodes, max_nodes),
+            "sort_name": sort_name(options, local_addr) if max_nodes > 1 else "",
+            "runs_with_peers": options.get("on_lost") == "peers",
             "dialect": _dialect(),
-            "take_over": _is_true(options.get("take_over")),
+            "take_over": options.get("take_over", False),
             "fenced": is_fenced,
         }
         if rounds_max := options.get("max_rounds_without_step"):  # An older library refuses the key.
@@ -107,7 +111,8 @@ class RallypointRendezvousHandler:
         self._static_options = torch_adapter.static_options()
         self._setup = RoundSetup(
             self._membership,
-            options.get("store") == "local",
+            options,
+            self._lighthouse,
             self._chosen_master(address, max_nodes),
             _embedded.check_round if _embedded else None,
         )
@@ -172,8 +177,6 @@ class RallypointRendezvousHandler:
         ):
             text = "run %s: this node has rank %d, because --node_rank=%d counts only without --rdzv_endpoint"
             log.warning(text, run, round_.rank, self._static_options.node_rank)
-        elif self._embedded is not None and round_.rank == 0 and not round_.previous_cause and sorts_hosts_by_number():
-            warn_if_unlike_c10d(run, self._options, self._membership.call)
         self._has_started = True
         text = "run %s: round %d, node %s has rank %d of %d"
         log.info(text, run, round_.number, self._membership.name, round_.rank, round_.nodes)
@@ -185,8 +188,7 @@ class RallypointRendezvousHandler:
         if self._phase == Phase.NEW:  # A run that is closed later stays closed, because that ends this job.
             self._setup.open()
             self._lighthouse.open()
-            reopen = self._options.get("reopen")
-            membership.open(None if reopen is None else _is_true(reopen))
+            membership.open(self._options.get("reopen"))
         membership.core.post(events.Joining())
         round_ = (self._supervisor.take_next_round() if self._supervisor else None) or membership.join()
         while (master := self._setup.begin(round_)) is None:

@@ -95,6 +95,7 @@ def one_large_job(size: int) -> list[Step]:
         many("Rendezvous/Save", [{"run": JOB}], together),
         many("Rendezvous/Agree", (agent(i, round=1, save=1, calls=9, save_ms=HOUR_MS) for i in nodes), together),
         many("Rendezvous/Confirm", (agent(i, round=1, save=1) for i in nodes), together),
+        many("Rendezvous/CanSave", (agent(i, round=1) for i in nodes)),
         many("Rendezvous/Health", (agent(i, healthy=True, valid_ms=HOUR_MS) for i in nodes)),
         one("Rendezvous/Configure", run=JOB, config={"straggler_steps": 1}),
         one("Rendezvous/Describe", run=JOB),

@@ -119,7 +119,8 @@ class Cluster {
                                          .resumable = true,
                                          .agrees_on_saves = true,
                                          .host = request.traits().host(),
-                                         .notes = true};
+                                         .notes = true,
+                                         .runs_with_peers = request.traits().runs_with_peers()};
     std::vector<Port*> endpoints;
     for (Port& port : ports_) endpoints.push_back(&port);
     const auto on_news = [this, index](const SimAgent::Session::News& news) {

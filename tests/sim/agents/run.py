@@ -29,6 +29,7 @@ _SITUATIONS = (
     "foreign SIGCONTs",
     "moves that must lose no step",
     "reruns after an exit with 0",
+    "new launches",
     "jobs that end as JOB_SUCCEEDED",
     "jobs that end as JOB_FAILED",
     "jobs that end as JOB_CANCELLED",

@@ -31,7 +31,6 @@ class Agent(Node):
         self.exit_code: int | None = None
         self.signal = 0
         self.contact_at = -math.inf  # the end of the last fault between it and the cluster
-        self.reset_at = -math.inf  # when a third party last closed its connections
         self.ending: Ending | None = None
         self._membership = Membership(self)
         self._restarts_left = world.plan.max_restarts
@@ -93,6 +92,7 @@ class Agent(Node):
             result = yield from self._monitor_workers()
             if result == "SUCCEEDED":
                 yield from self._exit_barrier()
+                yield from self._membership.check_success()
                 return True
             if result == "FAILED" and not self._restarts_left:
                 return False
@@ -228,6 +228,7 @@ class Agent(Node):
             while not (yield from wait(is_needless, 10.0)):
                 answer = yield from membership.look_at_round(round_)
                 if answer and answer["broken"] and not answer["interrupted"]:
+                    yield from wait(lambda: self.state.seat.end_cause is not None, 5.0)
                     return
         except (RallypointError, AgentError):
             pass

@@ -39,9 +39,9 @@ def _confirm_at_once(take, self, done, around):
         self._take_saved(effects.Saved(have_all=True), around)
 
 
-def _exit_with_0(take, self, end, turn, seat):
-    take(self, end, turn, seat)
-    if end is not None:
+def _exit_with_0(take, self, refusal, turn):
+    take(self, refusal, turn)
+    if refusal.end is not None:
         turn.do(effects.Exit(0))
 
 

@@ -89,7 +89,6 @@ def isolate(world: World, agent: Agent) -> Steps:
 def reset_and_cut(world: World, agent: Agent) -> Steps:
     """The cluster takes the closed connection for a sign of death, and so waits least."""
     world.cluster.send("reset", agent.index)
-    agent.reset_at = world.clock.now
     return cut(world, agent)
 
 

@@ -6,6 +6,7 @@ import math
 
 from rallypoint._agent.core import effects, events
 from rallypoint._agent.core.outage import NOTICE_SECONDS
+from rallypoint._agent.core.outcome import has_job_succeeded
 from rallypoint._agent.core.roll_call import Call, Tally, Work
 from rallypoint._agent.core.step import END_SECONDS
 from rallypoint._agent.core.values import JobEnd, Round
@@ -104,11 +105,18 @@ class Membership:
     # ---- joining ----
 
     def open(self) -> Steps:
-        if end := (yield from self._job_end()):
-            if end.state == "CANCELLED":
+        if not (end := (yield from self._job_end())):
+            return
+        if end.state == "CANCELLED":
+            raise self._exit_at(end)
+        request = {"run": RUN, "by": self._settings.name, "nodes": self._node.world.plan.config["max_nodes"]}
+        deadline = self._clock.now + 60.0
+        while (yield from self.call_patiently("Rendezvous/Reopen", request))["run"]["state"] == "CLOSED":
+            self._node.world.count("late nodes after a success")
+            if self._clock.now >= deadline:
                 raise self._exit_at(end)
-            self._node.world.note_new_launch()
-            yield from self._node.call("Rendezvous/Reopen", {"run": RUN, "by": self._settings.name}, key=True)
+            yield from sleep(1.0)
+        self._node.world.count("new launches")
 
     def _job_end(self) -> Steps:
         try:
@@ -150,10 +158,14 @@ class Membership:
         self._node.post(events.Refused())
         if news.reason != "RUN_CLOSED":
             return AgentError(news.text)
-        return self._exit_at(end) if (end := (yield from self._job_end())) else RunClosed(news.text)
+        if not (end := (yield from self._job_end())):
+            return RunClosed(news.text)
+        rows = (yield from self.call_patiently("Rendezvous/Describe", self.brief))["members"]
+        return self._exit_at(end, any(int(row["node"]["incarnation"]) == self._settings.incarnation for row in rows))
 
-    def _exit_at(self, end: JobEnd) -> Exception:
-        return NotNeeded() if effects.Exit(0) in self._node.post(events.Refused(end)) else RunClosed(str(end))
+    def _exit_at(self, end: JobEnd, has_belonged: bool = False) -> Exception:
+        decisions = self._node.post(events.Refused(end, has_belonged))
+        return NotNeeded() if effects.Exit(0) in decisions else RunClosed(str(end))
 
     def meet(self, round_: Round) -> Steps:
         """Returns False if the round has ended before all its agents had met."""
@@ -262,7 +274,7 @@ class Membership:
 
     def _send_leave(self, reason: str, seconds: float, **fields: bool) -> Steps:
         request = {**self.own, "reason": reason, "stopped_first": self._node.state.workers.stopped_first, **fields}
-        if fields.get("finished") and self._settings.watches_outages:
+        if fields.get("finished"):
             return (yield from self._send_finish(request, seconds))
         return (yield from self._node.try_call("Rendezvous/Leave", request, seconds, key=True))
 
@@ -288,6 +300,15 @@ class Membership:
         if self.may_end() or not is_fenced:
             node.post(events.EndRound(node.state.seat.round, "the workers have finished during an outage"))
         return {}
+
+    def check_success(self) -> Steps:
+        while self._node.state.outcome.is_success_doubted:
+            has_succeeded = has_job_succeeded((yield from self._node.call("Rendezvous/Describe", self.brief, 60.0)))
+            if has_succeeded is not None:
+                if has_succeeded:
+                    return
+                raise AgentError("the workers have finished, but the job has not succeeded")
+            yield from sleep(0.5)
 
     def _close_run(self, reason: str) -> Steps:
         yield from self._withdraw()

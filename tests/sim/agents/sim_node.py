@@ -62,7 +62,8 @@ class Node(Client):
         plan, incarnation = world.plan, len(world.clients)
         is_fenced = plan.on_lost != "continue"
         node = {"name": name, "incarnation": incarnation, "local_world_size": plan.workers_per_node}
-        super().__init__(world, is_fenced, {"run": RUN, "node": node, "config": plan.config})
+        traits = {"runs_with_peers": plan.on_lost == "peers"}
+        super().__init__(world, is_fenced, {"run": RUN, "node": node, "config": plan.config, "traits": traits})
         self.settings = Settings(
             RUN,
             name,

@@ -20,7 +20,6 @@ Fault = Callable[["World", Agent], Steps]
 _INCIDENTS = ("random", "random", "hold", "hold", "renewal", "fence", "fence", "lease", "agreement", "move", "move")
 _END_SECONDS = 400.0  # All agents must have ended so long after the last fault.
 _RECOVERY_SECONDS = 30.0  # An agent has found the cluster again by then.
-_FENCE_SECONDS = 3.0  # Workers run so long after their agent's connection has closed.
 _REFREEZE_SECONDS = 0.35  # A worker runs so long after a foreign SIGCONT.
 
 
@@ -94,7 +93,6 @@ class World:
         self.is_cancelled = False
         self._attempts: dict[int, Attempt] = {}
         self._faults: list[Fault] = []
-        self._launched_at = 0.0
         self._outage_until = -math.inf
         self._moves: dict[Agent, Attempt] = {}  # The signal to these agents must lose no step.
         self._nemesis = Process(self.clock)
@@ -198,23 +196,15 @@ class World:
         new = max(running, key=lambda worker: worker.attempt.number, default=None)
         for old in running:
             if old.attempt is not new.attempt:
-                self.check(exception := self._exception_for(old, new), "one holder", f"{old} runs beside {new}")
+                self.check(exception := self._exception_for(old), "one holder", f"{old} runs beside {new}")
                 self.counts[f"runs with two holders: {exception}"] = 1
 
-    def _exception_for(self, old: Worker, new: Worker) -> str:
+    def _exception_for(self, old: Worker) -> str:
         """Returns why the manuals allow that both run, or nothing."""
         if self.plan.on_lost == "continue":
             return "on_lost=continue"
         if self.clock.now <= old.continued_at + _REFREEZE_SECONDS:
             return "a foreign SIGCONT"
-        if self._is_troubled(old.node) and old.attempt.began_at < self._launched_at <= new.attempt.began_at:
-            return "a new launch after the end of the job"
-        namesakes = [agent for agent in self.agents if agent.settings.name == old.node.settings.name]
-        if namesakes[-1] is not old.node and self.clock.now <= old.node.reset_at + _FENCE_SECONDS:
-            return "a closed connection while a second agent has asked for the name"
-        old_nodes, new_nodes = ({worker.node for worker in one.attempt.workers} for one in (old, new))
-        if self.plan.on_lost == "peers" and old.node.state.fence.has_lease(self.clock.now - 0.1):
-            return "" if old_nodes & new_nodes else "a round of other agents"
         return ""
 
     def _is_troubled(self, agent: Agent) -> bool:
@@ -229,9 +219,6 @@ class World:
         self._outage_until = max(self._outage_until, until)
         for agent in self.agents:
             agent.contact_at = max(agent.contact_at, until)
-
-    def note_new_launch(self) -> None:
-        self._launched_at = self.clock.now
 
     def note_freeze(self, worker: Worker) -> None:
         self.log(f"{worker} is frozen")
@@ -255,11 +242,11 @@ class World:
     def note_exit(self, agent: Agent) -> None:
         self.log(f"{agent} exits with {agent.exit_code}")
         if agent.exit_code == 0:
-            has_finished = agent.workers and all(worker.has_finished for worker in agent.workers)
-            # The cluster could not tell it that its workers have only obeyed the signal to another node.
-            attempt = agent.workers[0].attempt if agent.workers else None
-            is_misled = attempt and attempt.stop_step < math.inf and agent.contact_at > attempt.began_at
-            self.check(has_finished or self.has_model or is_misled, "success", f"{agent} exits with 0")
+            # Without the cluster, an agent must believe workers that exit with 0 and have got no signal from it.
+            have_ended = agent.workers and all(worker.exit_code == 0 for worker in agent.workers) and not agent.signal
+            is_cut_off = have_ended and self._is_troubled(agent) and not agent.state.fence.is_round_over
+            is_early = have_ended and agent.state.seat.end_cause is None and agent.workers[0].has_finished
+            self.check(self.has_model or is_cut_off or is_early, "success", f"{agent} exits with 0")
         attempt = self._moves.get(agent)
         if attempt and set(self._faults) <= set(sim_faults.PLANNED):
             self.count("moves that must lose no step")

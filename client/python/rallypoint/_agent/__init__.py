@@ -10,13 +10,16 @@ outages        has the waits of on_lost=peers and on_lost=continue; attendance c
 round_ends     finds out why a round has ended, and which node that costs a restart
 credentials    finds the agent's login, and keeps its password from the workers
 slurm          finds out whether the agent is Slurm's task
-rank_order     gives the labels for rank_order=numeric
+job_key        hashes the command, by which agents of one job know each other
+reopening      opens the run of an ended job for a new launch
+rank_order     gives the texts by which the first round orders the nodes
 node_check     runs the user's check before each join; node_facts finds the node's versions and devices
 round_setup    opens the TCPStore ports and prepares the workers' environment; lighthouse opens the port for torchft
+knocks         has MASTER_PORT admit this machine
 restarts       ends torch's pauses early; warm keeps interpreters for warm restarts
 saves          executes planned saves, and announces signals; save_links talks to the workers
 failures       finds the worker that raised first; victims tells its own error from a consequence
 hangs          notices workers that stand still, and sends evidence from their probes; steps reports their steps
 ending         ends workers as ending_rule decides, from the facts of worker_watch, writes and outlook
-processes      freezes, continues and signals workers
+processes      freezes, continues and signals workers; leftovers finds what outlives them
 """

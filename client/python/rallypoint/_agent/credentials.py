@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import logging
 import os
 from typing import Any
 
-from .. import _torch_versions
 from ..errors import InvalidArgument
 from ..security import LOGIN_SETTINGS, TLS_SETTINGS, Security, Tls, environment_settings, variable_of
-
-log = logging.getLogger("rallypoint.torchrun")
 
 _SETTINGS = TLS_SETTINGS + LOGIN_SETTINGS
 
@@ -27,23 +23,7 @@ def agent_security(options: dict[str, Any], endpoints: list[str], run: str) -> S
         if any(endpoint.lower().startswith("http://") for endpoint in endpoints):
             raise InvalidArgument("--rdzv_conf has protocol=https, but --rdzv_endpoint has http://; remove one of them")
         security = dataclasses.replace(security, tls=security.tls or Tls())
-    if security.names_user:
-        _warn_of_open_store(run, options.get("store") == "local")
     return dataclasses.replace(security, run=run)
-
-
-def _warn_of_open_store(run: str, is_local: bool) -> None:
-    """A user who logs in expects that the job's store needs a login too, but its protocol has none."""
-    remedies = []
-    if not _torch_versions.lacks_libuv():  # Otherwise a worker serves the port, on all addresses.
-        if is_local:
-            return
-        remedies.append("add store=local to --rdzv_conf")
-    if _torch_versions.store_tls():
-        return
-    remedies.append("set TORCH_TCPSTORE_TLS_PSK_FILE with PyTorch 2.16 or later")
-    text = "run %s: anybody who reaches MASTER_PORT can read and write the job's store without a login; %s"
-    log.warning(text, run, ", or ".join(remedies))
 
 
 def _set_variables(values: dict[str, Any]) -> None:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import math
 import os
 import signal
 import time
+from collections.abc import Callable
 
+from .._torch_versions import rendezvous_api
 from .._visible import visible
 from .._worker.compat import Compat
 from .core import events
 from .core.hold import Hold
 from .ending_rule import Action, Cause, NextRound, Situation, WorkerState, decide, reason_to_spare
 from .failures import shortened
+from .leftovers import Leftovers
 from .membership import Membership, log
 from .outlook import Outlook
 from .processes import WorkerProcesses, descendants, send, send_to_group
@@ -26,7 +30,7 @@ _LOOK_SECONDS = 0.1
 _EXIT_POLL_SECONDS = 0.005
 _REPORT_SECONDS = 1.0  # A shorter wait for a worker is not logged.
 _FAILURE_REPORT_SECONDS = 2.5  # The cluster knows of this node's failure by then.
-_KILL_SECONDS = 5.0  # A worker that outlasts SIGKILL for so long is left to torch.
+_KILL_SECONDS = 60.0  # A process with much memory needs long to end. One that needs longer is stuck in the kernel.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -42,8 +46,15 @@ class Ending:
     """Create it when the workers start."""
 
     def __init__(
-        self, membership: Membership, workers: list[Worker], processes: WorkerProcesses, saves: Saves, limits: Limits
+        self,
+        membership: Membership,
+        workers: list[Worker],
+        processes: WorkerProcesses,
+        leftovers: Leftovers,
+        saves: Saves,
+        limits: Limits,
     ) -> None:
+        self._leftovers, self._awaits_leftovers, self._kill_deadline = leftovers, True, math.inf
         self._membership, self._workers, self._saves, self._limits = membership, workers, saves, limits
         self._core, self._processes = membership.core, processes
         self._outlook = Outlook(membership, limits.allows_restarts)
@@ -95,8 +106,54 @@ class Ending:
             self._pause(_LOOK_SECONDS)
             self._act(self._decide(signalled_at, grace_seconds), number)
             self._signal_scripts(number)
-        self._pause(_KILL_SECONDS)
+        self._await_death(lambda: [worker.pid for worker in self._ranks() if worker.is_alive()])
+        self.spare_leftovers()
+
+    def spare_leftovers(self) -> None:
+        """Waits for what the ended workers have left saving. A script that has outlived its shell is then killed."""
+        began, writes, has_told = time.monotonic(), dict[int, Writes](), False
+        while self._awaits_leftovers and (pids := self._leftovers.find()):
+            self._processes.adopt(pids)
+            scripts, seconds = list(filter(self._is_script, pids)), time.monotonic() - began
+            writings = (writes.setdefault(pid, Writes(pid)).look() for pid in pids)
+            save = next((one.text for one in writings if one and (not one.is_on_trial or seconds < 2)), "")
+            is_due = save or (scripts and seconds < self._limits.grace_seconds)
+            if not is_due or seconds >= self._limits.save_seconds or self._hold_state() == Hold.LOST:
+                send([pid for script in scripts for pid in descendants(script)], signal.SIGKILL)
+                break
+            reason = f"a process of an ended worker {visible(save) or 'still runs the script'}"
+            self._core.post(events.WorkersSpared(shortened(reason)))
+            if seconds >= _REPORT_SECONDS and not has_told:
+                has_told = True
+                log.warning("run %s: %s, so this agent waits for it", self._membership.run, reason)
+            time.sleep(_LOOK_SECONDS)
+        self._awaits_leftovers = False
         self._core.post(events.WorkersGone())
+
+    def kill_leftovers(self) -> None:
+        """Call it before the next round, whose workers need the memory of the devices."""
+
+        def kill() -> list[int]:
+            self._leftovers.look_again()
+            send(pids := self._leftovers.find(), signal.SIGKILL)
+            return pids
+
+        self.spare_leftovers()
+        self._await_death(kill)
+
+    def _is_script(self, pid: int) -> bool:
+        has_probe = any(os.path.exists(f"{worker.folder}/{pid}.socket") for worker in self._workers[:1])
+        return has_probe or pid in self._saves.script_pids()
+
+    def _await_death(self, find_killed: Callable[[], list[int]]) -> None:
+        """The error makes this agent leave the run. Torch would wait for ever."""
+        self._kill_deadline = min(self._kill_deadline, time.monotonic() + _KILL_SECONDS)
+        while pids := find_killed():
+            if time.monotonic() >= self._kill_deadline:
+                text = f"process {pids[0]} of its last workers cannot be killed, so this node cannot run new ones"
+                raise rendezvous_api().RendezvousError(text)
+            time.sleep(_EXIT_POLL_SECONDS)
+        self._kill_deadline = math.inf
 
     def may_continue_after_stop(self, frozen_since: float) -> bool:
         """The guard's thread calls this when the agent runs again."""
@@ -104,7 +161,12 @@ class Ending:
 
     def have_workers(self) -> bool:
         """Any thread may ask."""
-        return any(worker.is_alive() for worker in [*self._workers, *self._scripts.values()])
+        return any(worker.is_alive() for worker in self._ranks()) or (
+            self._awaits_leftovers and bool(self._leftovers.find())
+        )
+
+    def _ranks(self) -> list[Worker]:
+        return [*self._workers, *self._scripts.values()]
 
     @property
     def _is_told_to_stop(self) -> bool:
@@ -147,7 +209,7 @@ class Ending:
 
     def _pause(self, seconds: float) -> None:
         deadline = time.monotonic() + seconds
-        while self.have_workers() and time.monotonic() < deadline:
+        while any(worker.is_alive() for worker in self._ranks()) and time.monotonic() < deadline:
             time.sleep(_EXIT_POLL_SECONDS)
 
     def _decide(self, signalled_at: float | None, grace_seconds: float) -> dict[int, Action]:

@@ -78,6 +78,9 @@ class NodeEvidence:
         threads = worker.answer["stacks"] if worker.answer else worker.dump_stacks()
         if threads and threads[0]:
             found.update(location=location(threads[0]), stack=self._index("stacks", stack_text(threads)))
+        if worker.has_ended:  # Its main thread only waits, so a line of the user's code is in another one.
+            own = [frames for frames in threads if not all(is_library(path) for path, _, _ in frames)]
+            found.update(has_ended=True, location=location(own[0]) if own else "")
         if worker.answer:
             found.update(self._operations(worker.answer))
         elif threads and threads[0]:  # On a busy machine, the probe of a rank that only waits can be late too.

@@ -47,9 +47,13 @@ _NO_PROBE = (
     "run %s: stall_timeout cannot work for rank %d, which has no probe. A wrapper must keep PYTHONPATH and "
     "RALLYPOINT_PROBE, and start Python without -I, -E or -S; other programs need job.report() and hang_timeout"
 )
-_EXPLANATION = (
+_MAY_BE_SLOW = (
     "run %s: the workers keep running, because they may only be slow. stall_timeout or hang_timeout would restart "
-    "them; 'rallypoint job show' has their stacks"
+    "them; '%s' has their stacks"
+)
+_DOES_NOT_EXIT = (
+    "run %s: a thread or a child process may keep it alive. Only stall_timeout ends it, and the job then fails "
+    "without a restart; '%s' has its stacks"
 )
 _environment_lock = threading.Lock()  # Agents in threads of one process share os.environ.
 
@@ -197,7 +201,8 @@ class _HangWatch:
                 log.warning("run %s: a hang is suspected: %s", self._membership.run, verdict["text"])
                 if not self._has_explained:
                     self._has_explained = True
-                    log.warning(_EXPLANATION, self._membership.run)
+                    run, text = self._membership.run, _DOES_NOT_EXIT if verdict["kind"] == "ENDED" else _MAY_BE_SLOW
+                    log.warning(text, run, self._membership.command("job", "show", run))
             elif logged and not int(news["inquiry"]):
                 logged = ""
                 log.warning("run %s: the workers move again", self._membership.run)

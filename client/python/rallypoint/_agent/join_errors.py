@@ -10,11 +10,16 @@ from .._visible import visible
 from ..errors import AlreadyExists, Cancelled, DeadlineExceeded, PermissionDenied, RallypointError, Unavailable
 from .core.values import JobEnd
 
+OTHER_JOB = (
+    "belongs to another job, which has another id, script, arguments, --nnodes or job_key; give this job another port, "
+    "or give all nodes the same job_key in --rdzv_conf if they are one job"
+)
 
-def end_error(end: JobEnd) -> Any:
-    """A new launch opens any other job than a cancelled one by itself."""
-    advice = "; to run it again, add --rdzv_conf=reopen=true" if end.state == "CANCELLED" else ""
-    return rendezvous_api().RendezvousClosedError(f"{end}{advice}")
+
+def end_error(end: JobEnd, detail: str = "") -> Any:
+    """A new launch opens a failed job by itself."""
+    advice = "; to run it again, add --rdzv_conf=reopen=true" if end.state in ("CANCELLED", "SUCCEEDED") else ""
+    return rendezvous_api().RendezvousClosedError(f"{end}{detail and '; '}{detail}{advice}")
 
 
 def print_without_traceback(end: JobEnd) -> None:
@@ -37,16 +42,16 @@ def access_error(run: str, error: RallypointError) -> Any:
     return rendezvous_api().RendezvousConnectionError(f"run {run}: {error}; {advice}")
 
 
-def silence_error(endpoints: list[str], seconds: float, detail: object) -> Any:
+def silence_error(endpoints: list[str], seconds: float, detail: object, status_command: str) -> Any:
     return rendezvous_api().RendezvousConnectionError(
         f"no member of the cluster has answered for {seconds:.0f} s ({', '.join(endpoints)}): {detail}; "
-        "check --rdzv_endpoint and 'rallypoint status'"
+        f"check --rdzv_endpoint and '{status_command}'"
     )
 
 
-def refusal_error(code: int, text: str) -> Any:
+def refusal_error(code: int, text: str, reason: str) -> Any:
     """Takes the status with which the cluster has refused a join."""
-    api, text = rendezvous_api(), visible(text)
+    api, text = rendezvous_api(), f"the member {OTHER_JOB}" if reason == "JOB_TOKEN_NEEDED" else visible(text)
     if code == DeadlineExceeded.code:
         return api.RendezvousTimeoutError(text)
     if code in (Cancelled.code, Unavailable.code):

@@ -5,6 +5,7 @@ settings are ignored, and which nodes differ. Torchrun shows only warnings unles
 from __future__ import annotations
 
 import logging
+import shlex
 import time
 import urllib.parse
 from typing import Any
@@ -39,10 +40,10 @@ def ignored_settings(own: Message, of_run: Message) -> str:
     )
 
 
-def _standby_text(description: Message, own: Message) -> str:
+def _standby_text(description: Message, own: Message, undrain_command: str) -> str:
     """Says why the node is not meant to get a seat soon. Returns nothing for a node that simply waits."""
     if own.get("drained"):
-        return str(description["waiting_for"])
+        return f"this node is drained, and gets no seat until '{undrain_command}'"
     if own["state"] != "SPARE" or own["unhealthy"] or int(own["excluded_until_us"]) != 0:
         return ""
     if own["blames"]:  # Only a cluster that counts blames has more to say.
@@ -66,13 +67,18 @@ class JoinNotices:
     def __init__(self, run: str, config: Message) -> None:
         self.are_settings_confirmed = False  # The run was seen with the settings of this agent.
         self._run, self._config = run, config
-        self._ignored = self._differences = ""
+        self._ignored = self._differences = self._access = ""
         self.begin()
 
-    def announce_console(self, urls: list[str]) -> None:
-        """The member that has answered must be the first of `urls`."""
+    def announce_console(self, urls: list[str], token: str = "") -> None:
+        """The member that has answered must be the first of `urls`. Embedded members need the token."""
+        self._access = f" --endpoints={shlex.quote(','.join(urls))} --token={token}" if token else ""
         if url := console_url(urls, self._run):
-            log.warning("run %s: the console shows this job at %s", self._run, url)
+            log.warning("run %s: the console shows this job at %s%s", self._run, url, token and f"&token={token}")
+
+    def command(self, *words: str) -> str:
+        """Returns a command that the user can paste."""
+        return f"rallypoint {shlex.join(words)}{self._access}"
 
     def begin(self) -> None:
         """A join begins."""
@@ -81,12 +87,14 @@ class JoinNotices:
     def waiting(self, description: Message, own: Message | None) -> None:
         """Takes an answer to Describe, and this agent's row in it."""
         waited = time.monotonic() - self._began
-        before, self._standby = self._standby, _standby_text(description, own) if own else ""
+        before, self._standby = self._standby, ""
+        if own:
+            self._standby = _standby_text(description, own, self.command("node", "undrain", own["node"]["name"]))
         if self._standby and self._standby != before:
             log.warning("run %s: %s", self._run, self._standby)
         elif waited >= self._warn_at:
             self._warn_at = 2 * waited
-            reason = description["waiting_for"]
+            reason = self._standby if own and own.get("drained") else description["waiting_for"]
             log.warning("run %s: no workers here after %.0f s%s", self._run, waited, reason and f": {reason}")
 
     def news(self, news: Message) -> None:

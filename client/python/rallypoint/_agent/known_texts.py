@@ -21,6 +21,11 @@ def is_plain_cancellation(cause: str) -> bool:
     return cause == "cancelled"
 
 
+def is_success(cause: str) -> bool:
+    """Takes the cause with which a run was closed."""
+    return cause == "all nodes have finished"
+
+
 def is_agent_gone(gone_reason: str) -> bool:
     """Returns True if a node's agent has left or its connection has closed, and False if it has only been silent."""
     return gone_reason == "left" or gone_reason.startswith(("left: ", "was lost: its connection broke and "))

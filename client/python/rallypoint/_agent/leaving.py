@@ -5,15 +5,21 @@ from __future__ import annotations
 import secrets
 import threading
 import time
+from typing import cast
 
 from .._reports import is_outage
+from .._torch_versions import rendezvous_api
+from .._visible import visible
 from ..errors import FailedPrecondition, NotFound, RallypointError, Unavailable
 from .core import effects, events
+from .core.messages import RunResponse
+from .core.outcome import has_job_succeeded
 from .core.step import END_SECONDS
 from .membership import Membership, Message, log
 from .round_ends import names_in
 
 _POLL_SECONDS = 0.25
+_OUTCOME_POLL_SECONDS, _OUTCOME_CALL_SECONDS = 0.5, 60.0
 _FINISH_TRY_SECONDS = 5.0
 _FINISH_WAITS = (
     "run %s: the workers have finished, but the cluster does not answer; this agent tries for up to %.0f s, so that "
@@ -93,7 +99,7 @@ class Leaving:
         }
         request["stopped_first"] = self._core.state.workers.stopped_first
         try:
-            if fields.get("finished") and self._settings.watches_outages:
+            if fields.get("finished"):
                 return self._send_finish(request, seconds)
             return self._membership.call("Rendezvous/Leave", request, seconds, key=True)
         except (NotFound, FailedPrecondition):  # The run no longer has this node.
@@ -128,6 +134,30 @@ class Leaving:
         if self._outages.may_end() or not self._settings.is_fenced:
             self._core.post(events.EndRound(self._membership.round, "the workers have finished during an outage"))
         raise Unavailable("its workers have finished during an outage, so the cluster will count it as lost")
+
+    def check_success(self) -> None:
+        """For a finished agent. Raises torch's RendezvousError unless it may exit with 0."""
+        membership, has_told = self._membership, False
+        if not self._core.state.outcome.is_success_doubted:
+            return
+        request, cause = {"run": membership.run, "node": membership.name, "brief": True}, membership.end_cause
+        try:
+            while (has_succeeded := has_job_succeeded(answer := self._describe(request))) is None:
+                if not has_told:
+                    log.warning(
+                        "run %s: %s; this node has finished, and waits for the job's end", membership.run, cause
+                    )
+                has_told = True
+                time.sleep(_OUTCOME_POLL_SECONDS)
+            cause = answer["run"]["cause"] or cause
+        except RallypointError as error:
+            has_succeeded, cause = False, f"{cause}; {error}"
+        if not has_succeeded:
+            text = f"the workers of this node have finished, but job {membership.run} has not succeeded"
+            raise rendezvous_api().RendezvousError(f"{text}: {visible(cause or '')}")
+
+    def _describe(self, request: Message) -> RunResponse:
+        return cast(RunResponse, self._membership.call("Rendezvous/Describe", request, _OUTCOME_CALL_SECONDS))
 
     def leave_after_signal(self) -> None:
         self.execute(self._core.state.outcome.leave_after_signal)

@@ -16,6 +16,8 @@ from ..errors import DeadlineExceeded, InvalidArgument, RallypointError, Unavail
 from ..security import Security
 
 _VARIABLE = "TORCHFT_LIGHTHOUSE"
+_HEARTBEAT = "/rallypoint.v1.Lighthouse/Heartbeat"
+_CALL_SECONDS = 2.0
 _REPLICAS_MAX = 1024
 _SECONDS_MAX = 24 * 3600
 _UNIMPLEMENTED = 12
@@ -47,7 +49,7 @@ def _settings_of(options: dict[str, Any]) -> _native.Message | None:
     replicas = _number(options, "lighthouse_min_replicas", 1, _REPLICAS_MAX)
     if not replicas.is_integer():
         raise InvalidArgument(f"--rdzv_conf: lighthouse_min_replicas={replicas:g} is not a whole number")
-    settings = {"min_replicas": int(replicas)}
+    settings = {"min_replicas": int(replicas), "knocks": True}
     for field, least in (("join_timeout", 0.0), ("heartbeat_timeout", 0.001)):
         if (key := f"lighthouse_{field}") in options:
             settings[f"{field}_ms"] = round(1000 * _number(options, key, least, _SECONDS_MAX))
@@ -64,6 +66,16 @@ class AgentLighthouse:
         self._port: Handle | None = None
         self._original: str | None = None
 
+    @property
+    def is_used(self) -> bool:
+        return self._settings is not None
+
+    def exchange_store_ports(self, own: str, known: int) -> _native.Message:
+        """Returns a HeartbeatResponse."""
+        request = {**(self._settings or {}), "store_port": own, "known_store_ports": known}
+        answer: _native.Message = self._native.call(_HEARTBEAT, request, _CALL_SECONDS, repeatable=True)
+        return answer
+
     def open(self) -> None:
         """Call this before the first join, so that an agent without the permission takes no seat."""
         if self._settings is None or self._port is not None:
@@ -78,7 +90,7 @@ class AgentLighthouse:
 
     def _check(self, settings: _native.Message) -> None:
         try:
-            self._native.call("/rallypoint.v1.Lighthouse/Heartbeat", settings, repeatable=True)
+            self._native.call(_HEARTBEAT, settings, repeatable=True)
         except (Unavailable, DeadlineExceeded):
             pass  # The join waits for the cluster, and says why it is not there.
         except RallypointError as error:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import ipaddress
+import re
 import socket
 import urllib.parse
 from collections.abc import Iterator
@@ -30,6 +31,12 @@ def _targets(endpoints: list[str], family: int = socket.AF_UNSPEC) -> Iterator[t
 def _is_for_other_nodes(text: str) -> bool:
     address = ipaddress.ip_address(text)
     return not address.is_loopback and not address.is_link_local
+
+
+def are_all_loopback(endpoints: list[str]) -> bool:
+    """A name is not looked up, because Debian gives a machine's own name a loopback address."""
+    pattern = r"unixs?:.*|(\w+://)?(localhost|127\.[\d.]+|\[::1\]|)(:\d+)?/?"
+    return all(re.fullmatch(pattern, endpoint.strip().lower()) for endpoint in endpoints)
 
 
 def reachable_address(endpoints: list[str]) -> str:

@@ -29,13 +29,14 @@ from ..jobs import FINAL
 from ..security import Security
 from .core import effects, events
 from .core.step import State
-from .core.values import SAVE_SECONDS, UNIMPLEMENTED, JobEnd, Round, Settings
+from .core.values import SAVE_SECONDS, JobEnd, Round, Settings
 from .driver import Driver, log, start_thread
 from .join_errors import access_error, end_error, refusal_error, silence_error
 from .join_notices import JoinNotices
 from .node_check import NodeCheck
 from .node_facts import node_facts
 from .outages import Outages
+from .reopening import reopen_run
 from .round_ends import costs_restart, has_caused_end, previous_from_history
 from .slurm import is_task_of_step
 
@@ -91,7 +92,10 @@ class Membership:
         self.wants_stall_limit = bool(settings["config"].get("stall_ms"))
         self.asks_for_diagnosis = self.wants_stall_limit or bool(options.get("diagnosis"))
         self._check = NodeCheck(self, settings.get("job_key", ""), options)
-        self._notices = JoinNotices(self.run, settings["config"])
+        self._notices, self._agent_settings = JoinNotices(self.run, settings["config"]), settings
+        self.command = self._notices.command
+        self.before_join: Callable[[], None] = lambda: None
+        self._job_token = ""  # of embedded members
         self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
         abilities = {"resumable": True, "agrees_on_saves": True, "notes": True}
@@ -235,7 +239,7 @@ class Membership:
         if failure := self.state.seat.dispute or self.state.shortage.failure:
             raise rendezvous_api().RendezvousConnectionError(failure) from None
         if seconds >= self.join_seconds and not self._outwaits_outage:
-            raise silence_error(self.native.endpoints, seconds, detail) from None
+            raise silence_error(self.native.endpoints, seconds, detail, self.command("status")) from None
 
     def _warn_of_silence(self, error: Exception) -> None:
         limit = f"trying for up to {self.join_seconds:.0f} s (join_timeout)"
@@ -247,12 +251,15 @@ class Membership:
         """Returns a token that is valid only for this run. It is empty if the cluster needs none."""
         if not self.native.security.names_user:
             return ""
-        try:
-            return str(self.call_patiently("Rendezvous/Token", {"run": self.run})["token"])
-        except RallypointError as error:
-            if error.code != UNIMPLEMENTED:  # A member of release 0.1.0 has no users.
-                raise
-            return ""
+        token = str(self.call_patiently("Rendezvous/Token", {"run": self.run})["token"])
+        if self.settings.embedded_hosts and token != self._job_token:  # New members have another one.
+            self._job_token = token
+            self._announce_console()
+        return token
+
+    def _announce_console(self) -> None:
+        urls = self.native.security.urls(list(dict.fromkeys([self.native.endpoint(), *self.native.endpoints])))
+        self._notices.announce_console(list(filter(None, urls)), self._job_token)
 
     def _brief(self) -> Message:
         return {"run": self.run, "node": self.name, "brief": True}
@@ -260,14 +267,15 @@ class Membership:
     # ---- joining ----
 
     def open(self, reopen: bool | None) -> None:
-        """Reopens a run that an earlier launch has closed. With None, a cancelled job stays closed."""
+        """Reopens a run that an earlier launch has closed. `reopen` is the key of --rdzv_conf."""
         try:
             self._probe()
             self._reopen(reopen)
+            if not self.settings.embedded_hosts or not self.worker_token():
+                self._announce_console()
         except (Unauthenticated, PermissionDenied) as error:
             self.core.post(events.Refused())
             raise access_error(self.run, error) from None
-        self._notices.announce_console(self.native.security.urls([self.native.endpoint(), *self.native.endpoints]))
 
     def _probe(self) -> None:
         try:
@@ -281,13 +289,15 @@ class Membership:
             raise rendezvous_api().RendezvousConnectionError(f"--rdzv_endpoint: {error}") from None
 
     def _reopen(self, reopen: bool | None) -> None:
-        end = self._job_end()
-        if end and end.state == "CANCELLED" and reopen is None:
+        if (end := self._job_end()) is None:
+            return
+        if reopen is False or (reopen is None and end.state == "CANCELLED"):
             raise self._exit_at(end)
-        if end and reopen is not False:
-            log.info("%s; this launch runs it again", end)
-            with contextlib.suppress(NotFound):  # No node had joined the job.
-                self.agent.do("reopen")
+        # No node may have joined the job. And if another job has opened the run, the join says so.
+        with contextlib.suppress(NotFound, FailedPrecondition):
+            if obstacle := reopen_run(self, self._agent_settings, self.join_seconds, is_forced=bool(reopen)):
+                raise self._exit_at(end, obstacle)
+        log.info("%s; this launch runs it again", end)
 
     def _job_end(self) -> JobEnd | None:
         """Returns None if the job has not ended or does not exist."""
@@ -307,6 +317,8 @@ class Membership:
             outcome.job_end is not None and not outcome.was_refused
         ):  # A new launch may have opened the run during a save.
             raise self._exit_at(outcome.job_end)
+        if not self.is_closed:
+            self.before_join()
         answer = self._ask_for_seat()
         if not self.round.number and not self._notices.are_settings_confirmed:
             self._look_at_run()
@@ -330,7 +342,7 @@ class Membership:
                 self._outwaits_outage = False
                 self._check.cancel()
             if news.seat is None:
-                if may_reopen and news.code == FailedPrecondition.code and news.reason != "RUN_CLOSED":
+                if may_reopen and news.code == FailedPrecondition.code and not news.reason:
                     may_reopen = False
                     self._reopen_earlier_launch()
                     continue
@@ -394,15 +406,24 @@ class Membership:
         if news.reason == "RUN_CLOSED":
             self.core.post(events.Refused())
             if end := self._job_end():
-                return self._exit_at(end)
+                return self._exit_at(end, has_belonged=self._has_belonged())
             return rendezvous_api().RendezvousClosedError(visible(news.text))  # A new launch has opened it meanwhile.
         if news.code != DeadlineExceeded.code:
             self.core.post(events.Refused())
-        return refusal_error(news.code, news.text)
+        return refusal_error(news.code, news.text, news.reason)
 
-    def _exit_at(self, end: JobEnd) -> Any:
+    def _has_belonged(self) -> bool:
+        """A closed run keeps the agents that it had."""
+        with contextlib.suppress(NotFound):
+            rows = self.call_patiently("Rendezvous/Describe", self._brief())["members"]
+            return any(int(row["node"]["incarnation"]) == self.incarnation for row in rows)
+        return False
+
+    def _exit_at(self, end: JobEnd, detail: str = "", has_belonged: bool = False) -> Any:
         """Returns the exception that ends this agent."""
-        return SystemExit(0) if effects.Exit(0) in self.core.post(events.Refused(end)) else end_error(end)
+        if effects.Exit(0) in self.core.post(events.Refused(end, has_belonged)):
+            return SystemExit(0)
+        return end_error(end, detail or ("this agent had no part in that" if end.state == "SUCCEEDED" else ""))
 
     def is_to_blame(self) -> bool:
         """Waits for the final cause of the round's end. This node's workers must have ended."""

@@ -33,16 +33,20 @@ def descendants(pid: int) -> list[int]:
     return found
 
 
-def _status_field(pid: int, index: int) -> str | None:
-    """Returns None if there is no such process."""
+def status_fields(pid: int) -> list[str]:
+    """Returns those of /proc/PID/stat that follow the name, or nothing if there is no such process."""
     try:
         with open(f"/proc/{pid}/stat", "rb") as file:
-            return file.read().rpartition(b")")[2].split()[index].decode()
-    except (OSError, IndexError):
-        return None
+            return file.read().rpartition(b")")[2].decode().split()
+    except OSError:
+        return []
 
 
-def _start_time(pid: int) -> str | None:
+def _status_field(pid: int, index: int) -> str | None:
+    return next(iter(status_fields(pid)[index:]), None)
+
+
+def start_time(pid: int) -> str | None:
     """Tells a process from a later one with the same id."""
     return _status_field(pid, 19)
 
@@ -52,7 +56,7 @@ def _is_stopped(pid: int) -> bool:
     return _status_field(pid, 0) in ("T", "t")
 
 
-def _frees_shared_memory(pid: int) -> bool:
+def frees_shared_memory(pid: int) -> bool:
     """Such a helper must survive the workers, or their shared memory would stay allocated."""
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
@@ -78,14 +82,14 @@ class WorkerProcesses:
     """A worker may be a shell whose child trains, so each method covers whole process trees. Thread-safe."""
 
     def __init__(self, pids: Iterable[int] = ()) -> None:
-        self._start_times = {pid: start for pid in pids if (start := _start_time(pid)) is not None}
+        self._start_times = {pid: start for pid in pids if (start := start_time(pid)) is not None}
         self._frozen: list[int] = []
         self._guard: subprocess.Popen[bytes] | None = None
         self._lock = threading.Lock()
 
     def adopt(self, pids: Iterable[int]) -> None:
         with self._lock:
-            self._start_times.update({pid: start for pid in pids if (start := _start_time(pid)) is not None})
+            self._start_times.update({pid: start for pid in pids if (start := start_time(pid)) is not None})
 
     def freeze(self) -> list[int]:
         """Returns all frozen processes, parents first. Those that somebody else has continued are stopped again."""
@@ -94,7 +98,7 @@ class WorkerProcesses:
             stopped: list[int] = []
             while True:  # A process may start another one before its signal arrives.
                 found = [pid for root in roots for pid in descendants(root) if pid not in stopped]
-                found = [pid for pid in found if not _frees_shared_memory(pid)]
+                found = [pid for pid in found if not frees_shared_memory(pid)]
                 if not found:
                     self._frozen = list(dict.fromkeys(self._frozen + stopped))
                     return list(self._frozen)
@@ -111,7 +115,7 @@ class WorkerProcesses:
         return any(_status_field(pid, 0) in ("R", "S") for pid in self._roots())
 
     def _roots(self) -> list[int]:
-        return [pid for pid, start in self._start_times.items() if _start_time(pid) == start]
+        return [pid for pid, start in self._start_times.items() if start_time(pid) == start]
 
     def resume(self) -> None:
         self._release(signal.SIGCONT)
@@ -140,11 +144,11 @@ class WorkerProcesses:
         with reports:
             for line in reports:
                 since, *frozen = line.split()
-                pids = {pid: _start_time(pid) for pid in map(int, reversed(frozen))}
+                pids = {pid: start_time(pid) for pid in map(int, reversed(frozen))}
                 number = signal.SIGCONT if may_continue(float(since)) else signal.SIGKILL
                 with self._lock:  # What this process has frozen itself waits for the fence.
                     kept = self._frozen if number == signal.SIGCONT else []
-                    send([pid for pid, start in pids.items() if pid not in kept and _start_time(pid) == start], number)
+                    send([pid for pid, start in pids.items() if pid not in kept and start_time(pid) == start], number)
 
     def stop_guard(self) -> None:
         guard, self._guard = self._guard, None

@@ -1,26 +1,16 @@
 """The order of the ranks in a job's first round.
 
 The cluster sorts the nodes by their topology labels and then by their names, as text. The current c10d compares the
-numbers in the hosts' names by value. With rank_order=numeric, a node gets one more label, whose order as text is that
-of c10d. So the option works with a cluster of any release.
+numbers in the hosts' names by value. So each agent sends a text whose order is that of its own c10d.
 """
 
 from __future__ import annotations
 
-import contextlib
-import logging
 import re
 import socket
-from collections.abc import Callable
 from typing import Any
 
-from .._visible import visible
-from ..errors import RallypointError
-
-log = logging.getLogger("rallypoint.torchrun")
-
-Message = dict[str, Any]
-_CALL_SECONDS = 2.0  # The workers start only after this call.
+from .torch_adapter import sorts_hosts_by_number
 
 
 def _numeric_label(host: str) -> str:
@@ -37,26 +27,16 @@ def _numeric_label(host: str) -> str:
     return re.sub(r"\d+", sortable, host)
 
 
-def topology_labels(options: Message, local_addr: str | None) -> list[str]:
+def topology_labels(options: dict[str, Any], local_addr: str | None) -> list[str]:
     """`options` are the agent's own keys of --rdzv_conf."""
     labels = [label for label in str(options.get("topology", "")).split("/") if label]
     if options.get("rank_order") == "numeric":
-        labels.append(_numeric_label(local_addr or socket.getfqdn()))  # c10d sorts by this name.
+        labels.append(_numeric_label(local_addr or socket.getfqdn()))
     return labels
 
 
-def warn_if_unlike_c10d(run: str, options: Message, call: Callable[[str, Message, float], Message]) -> None:
-    """Compares the seats of the newest round with the order of c10d, unless the user has chosen an order."""
-    if "rank_order" in options or "topology" in options:
-        return
-    with contextlib.suppress(RallypointError):
-        seats = call("Rendezvous/Describe", {"run": run}, _CALL_SECONDS).get("newest", {}).get("seats", [])
-        hosts = [seat["node"]["address"] for seat in seats]
-        for first, second in zip(hosts, hosts[1:]):
-            if _numeric_label(first) > _numeric_label(second):
-                text = (
-                    "run %s: %s has lower ranks than %s, unlike with c10d. Add --rdzv_conf=rank_order=numeric on all "
-                    "nodes for c10d's order, or rank_order=text to keep this one"
-                )
-                log.warning(text, run, visible(first), visible(second))
-                return
+def sort_name(options: dict[str, Any], local_addr: str | None) -> str:
+    if "rank_order" in options:
+        return ""
+    name = str(options.get("node_name") or local_addr or socket.getfqdn())  # c10d sorts by the last two.
+    return _numeric_label(name) if sorts_hosts_by_number() else name

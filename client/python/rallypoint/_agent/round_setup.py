@@ -1,13 +1,14 @@
 """What the agents of a round agree on before they start workers: MASTER_ADDR, MASTER_PORT and gloo's switches.
 
-Every agent has a TCPStore port on loopback. The agent of rank 0 opens a second port for all nodes. All these ports
-lead to the same keys, which are in the cluster. The workers use that second port by default (store=shared),
-because large groups start faster with it than with store=local; tests/bench/groups_table.py measures both.
+Every agent has a TCPStore port on loopback. The agent of rank 0 opens a second port for the machines of the round
+(knocks.py). All these ports lead to the same keys, which are in the cluster. The workers use that second port by
+default (store=shared), because large groups start faster with it than with store=local; tests/bench/groups_table.py
+measures both.
 
 A PyTorch without libuv can't connect to an agent's store in init_process_group(). Its worker of rank 0 serves
 MASTER_PORT itself, so the agent only chooses that port.
 
-If all agents have on_lost=peers, rank 0 replaces its second port with PyTorch's own TCPStore, which needs no cluster.
+If all agents have on_lost=peers, rank 0's second port leads to PyTorch's own TCPStore, which needs no cluster.
 That is decided after they have met, so any other round works as if none had the option.
 
 If PyTorch lacks libuv too, a worker serves MASTER_PORT, and that TCPStore takes another free port.
@@ -19,7 +20,6 @@ import base64
 import contextlib
 import dataclasses
 import errno
-import itertools
 import json
 import os
 import random
@@ -35,7 +35,9 @@ from .._worker import outage_flag
 from ..errors import FailedPrecondition, NotFound, Unavailable
 from .attendance import Place
 from .credentials import WorkerVariables
-from .master_address import aliases_of, choose_alias, reachable_address
+from .knocks import Knocks, StorePort
+from .lighthouse import AgentLighthouse
+from .master_address import aliases_of, are_all_loopback, choose_alias, reachable_address
 from .membership import Membership, Round, log
 
 _MASTER_KEY = "rallypoint/master"
@@ -98,14 +100,24 @@ class Master:
 
 class RoundSetup:
     def __init__(
-        self, membership: Membership, is_local: bool, master: Master, check_round: Callable[[], None] | None = None
+        self,
+        membership: Membership,
+        options: dict[str, Any],
+        lighthouse: AgentLighthouse,
+        master: Master,
+        check_round: Callable[[], None] | None = None,
     ) -> None:
         """No workers of a round start before `check_round` has returned on all its nodes."""
         self._check_round = check_round
         self._aliases: list[str] = []  # of the address that rank 0 offers
         self.has_older_agents = False  # The round may have agents with the plug-in of release 0.1.0.
         self._is_uniform = False  # All its agents have the same PyTorch and the same gloo switches.
-        self._membership, self._is_local, self._master = membership, is_local, master
+        self._membership, self._is_local, self._master = membership, options.get("store") == "local", master
+        self._clients: list[str] = options.get("store_clients", [])
+        is_named = bool(self._clients or master.address or lighthouse.is_used)
+        self._is_for_one_machine = not is_named and are_all_loopback(membership.native.endpoints)
+        self._knocks = Knocks(membership.run, lighthouse)
+        self._secret = ""  # for knocks at rank 0's port; empty if that needs none
         self._own: LoggingPort | None = None
         self._shared: LoggingPort | None = None
         self._peer_store: Any = None  # PyTorch's own TCPStore, on rank 0
@@ -117,7 +129,7 @@ class RoundSetup:
             os.environ["USE_LIBUV"] = "0"
             text = (
                 "PyTorch %s was built without libuv, so the worker of rank 0 serves MASTER_PORT, and its keys are not "
-                "in the cluster. PyTorch from PyPI and rallypoint.store.agent_store() use the cluster's store"
+                "in the cluster, and are open to all machines. PyTorch from PyPI and rallypoint.store.agent_store() use the cluster's store"
             )
             log.warning(text, _torch_versions.version())
 
@@ -141,10 +153,11 @@ class RoundSetup:
         if self._check_round is not None:
             self._check_round()
         self.open().begin(round_.attempt)
-        last_port, self._peer_store = self._peer_store.port if self._peer_store else 0, None
+        self._peer_store, self._secret = None, ""
+        self._knocks.serve(None)
         try:
             master = self._meet(round_, self._offer(round_))
-            place = self._meet_peers(round_, master, last_port)
+            place = self._meet_peers(round_, master)
         except (FailedPrecondition, NotFound):
             return None
         if place:
@@ -152,8 +165,8 @@ class RoundSetup:
             master = master if self._worker_serves else (place.host, place.port)
         elif master and not self._worker_serves and (self._is_local or not self._can_reach(master, _FALLBACK)):
             master = None
-        if master:
-            master = choose_alias(master, self._aliases, is_listening=not self._worker_serves)
+        if master and (alias := choose_alias(master, self._aliases, is_listening=not self._worker_serves)) != master:
+            master = alias if not self._secret or self._can_reach(alias, "") else master
         token = membership.worker_token()
         if membership.end_cause is not None:
             return None
@@ -172,6 +185,7 @@ class RoundSetup:
         return master or ("127.0.0.1", self.own_port)
 
     def end(self) -> None:
+        self._knocks.close()
         for port in (self._own, self._shared):
             if port is not None:
                 port.close()
@@ -180,8 +194,8 @@ class RoundSetup:
         self._variables.restore()
         self._set_gloo_switches(0)
 
-    def _listen(self, port: int = 0, all_interfaces: bool = False) -> LoggingPort:
-        return LoggingPort(self._membership.native, self._membership.run, port, "*" if all_interfaces else "")
+    def _listen(self, port: int = 0, host: str = "", secret: str = "") -> LoggingPort:
+        return LoggingPort(self._membership.native, self._membership.run, port, host, secret=secret)
 
     def _offer(self, round_: Round) -> tuple[str, int] | None:
         if not self._worker_serves or round_.rank != 0:
@@ -206,15 +220,24 @@ class RoundSetup:
                 "--rdzv_conf=store=local or rallypoint.store.agent_store()"
             )
             log.warning(text, self._membership.run, round_.world_size)
-        _allow_descriptors(512 + _CONNECTIONS_PER_WORKER * round_.world_size)
-        self._shared = self._listen_for_all(last_port)
+        sockets = 3 if self._membership.outages.wants_roll_calls else 1  # A forwarded connection has two more.
+        _allow_descriptors(512 + sockets * _CONNECTIONS_PER_WORKER * round_.world_size)
+        is_private = self._is_for_one_machine and round_.nodes == 1
+        # With TLS, the port admits only clients that have the job's key or certificate.
+        self._secret = "" if is_private or _torch_versions.store_tls() else secrets.token_hex(16)
+        self._shared = self._listen_for_workers(last_port, "" if is_private else "*")
         self._shared.begin(round_.attempt)
-        return self._master.address or reachable_address(self._membership.native.endpoints), self._shared.port
+        if is_private:
+            return "127.0.0.1", self._shared.port
+        address = self._master.address or reachable_address(self._membership.native.endpoints)
+        if self._secret:
+            self._knocks.serve(StorePort(address, self._shared.port, self._secret), self._clients)
+        return address, self._shared.port
 
-    def _listen_for_all(self, last_port: int) -> LoggingPort:
+    def _listen_for_workers(self, last_port: int, host: str) -> LoggingPort:
         if self._master.port:
             try:
-                return self._listen(self._master.port, all_interfaces=True)
+                return self._listen(self._master.port, host, self._secret)
             except Unavailable as error:
                 cause = str(error).partition(";")[0]  # The library's advice is for its own callers.
                 raise Unavailable(
@@ -222,8 +245,8 @@ class RoundSetup:
                 ) from None
         for port in self._free_ports(last_port):
             with contextlib.suppress(Unavailable):  # Another process was faster.
-                return self._listen(port, all_interfaces=True)
-        return self._listen(all_interfaces=True)
+                return self._listen(port, host, self._secret)
+        return self._listen(0, host, self._secret)
 
     def _free_ports(self, last_port: int) -> Iterator[int]:
         """The preferred one may be taken."""
@@ -240,10 +263,10 @@ class RoundSetup:
         count_key = _encoded(f"rallypoint/agents/{_torch_versions.version()}/{json.dumps(self._user_switches)}")
         if round_.rank == 0:
             aliases = aliases_of(offer[0], membership.native.endpoints) if offer and not self._master.address else []
-            value = _encoded(json.dumps(offer and [*offer, aliases]))  # Older agents read only the first two.
+            value = _encoded(json.dumps(offer and [*offer, aliases, self._secret]))
             request = {**table, "operation": "STORE_SET", "keys": [master_key], "values": [value]}
             membership.call_patiently("Store/Call", request)
-        counters = [_encoded("rallypoint/agents"), count_key]
+        counters = [_encoded("rallypoint/agents"), count_key, _encoded("rallypoint/knocking")]
         if membership.outages.wants_roll_calls:
             counters.append(_encoded("rallypoint/peers"))
         for index, counter in enumerate(counters):
@@ -257,15 +280,18 @@ class RoundSetup:
             have_met = False
         # An older plug-in on rank 0 offers nothing.
         request = {**table, "operation": "STORE_GET", "keys": [master_key, *counters], "no_wait": have_met}
-        master, total, count, *peers = map(base64.b64decode, membership.hold("Store/Call", request)["values"])
+        master, total, count, knocking, *peers = map(base64.b64decode, membership.hold("Store/Call", request)["values"])
         self._peers = int(peers[0] or 0) if peers and have_met else 0
         self._is_uniform = have_met and int(count or 0) == round_.nodes
         self.has_older_agents = not have_met or int(total or 0) != round_.nodes
+        if not have_met or int(knocking or 0) != round_.nodes:
+            self._knocks.admit_all("not all agents of the round tell their addresses")
         found = json.loads(master or "null")
+        self._secret = found[3] if found and found[3:] else ""
         self._aliases = found[2] if found and found[2:] and not self._master.seen_as else []
         return (self._master.seen_as or found[0], found[1]) if found else None
 
-    def _meet_peers(self, round_: Round, master: tuple[str, int] | None, last_port: int) -> Place | None:
+    def _meet_peers(self, round_: Round, master: tuple[str, int] | None) -> Place | None:
         """Returns where the roll calls are held, or None if this round has none."""
         membership = self._membership
         if master is None or self._peers != round_.nodes:
@@ -276,32 +302,22 @@ class RoundSetup:
         if round_.rank != 0:
             values = membership.hold("Store/Call", {**request, "operation": "STORE_GET"})["values"]
             return Place(master[0], *json.loads(base64.b64decode(values[0]))[1:3])
-        self._peer_store = self._serve_peers(last_port)
-        place = Place(master[0], self._peer_store.port, f"{_ROLL_CALL_KEY}/{secrets.token_hex(8)}")
+        # If a worker serves MASTER_PORT, this store has only the roll calls.
+        self._peer_store = _torch_versions.serve(is_private=self._shared is not None)
+        if self._shared is not None:
+            self._shared.forward_to(self._peer_store.port)
+        place = Place(master[0], (self._shared or self._peer_store).port, f"{_ROLL_CALL_KEY}/{secrets.token_hex(8)}")
         request.update(operation="STORE_SET", values=[_encoded(json.dumps(place))])
         membership.call_patiently("Store/Call", request)
         return place
 
-    def _serve_peers(self, last_port: int) -> Any:
-        if self._shared is None:  # A worker serves MASTER_PORT, so this store has only the roll calls.
-            return _torch_versions.serve(0)
-        self._shared.close()
-        self._shared = None
-        for port in [self._master.port] if self._master.port else itertools.chain(self._free_ports(last_port), [0]):
-            try:
-                return _torch_versions.serve(port)
-            except RuntimeError as error:
-                reason = str(error)
-                if _is_free(port):  # Otherwise another process was faster.
-                    break
-        raise Unavailable(
-            f"on_lost=peers: PyTorch cannot serve port {port}: {reason}; check master_port in --rdzv_conf"
-        )
-
     def _can_reach(self, master: tuple[str, int], advice: str) -> bool:
         for tries_left in (2, 1, 0):  # Together the tries outlast a network failover.
             try:
-                socket.create_connection(master, _CONNECT_SECONDS).close()
+                if self._secret:
+                    self._knocks.knock_at_master(StorePort(*master, self._secret))
+                else:
+                    socket.create_connection(master, _CONNECT_SECONDS).close()
                 return True
             except (OSError, UnicodeError) as error:
                 if self._membership.wait_for_round_end(0.2):

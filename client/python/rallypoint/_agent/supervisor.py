@@ -9,13 +9,14 @@ torch_adapter.py, and turns them into events for core/:
                       tells the cluster that this node has finished, or hides an exit that a signal has caused
     each stop         leaves the workers to ending.py
     the shutdown      does the same; after a signal it first lets the workers save, and leaves when they have ended
-    the exit barrier  waits for the other nodes
+    the exit barrier  waits for the other nodes, and fails if the job does
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import secrets
 import signal
 import sys
 import threading
@@ -27,6 +28,7 @@ from .._torch_versions import rendezvous_api
 from .._worker.compat import read_compat
 from ..errors import RallypointError
 from .core import effects, events
+from .core.roll_call import Work
 from .core.workers import BEFORE_ENDING, BEFORE_STOP, Phase
 from .driver import start_thread
 from .ending import Ending, Limits
@@ -34,6 +36,7 @@ from .failures import Failures
 from .hangs import Diagnosis
 from .hooks import WorkerHooks
 from .leaving import Leaving
+from .leftovers import Leftovers
 from .log_folders import LogFolders
 from .membership import Membership, Round, log
 from .processes import WorkerProcesses, descendants
@@ -47,7 +50,9 @@ from .worker import Worker
 
 _SIGNAL_DELAY_SECONDS = 0.5  # A scheduler may signal the agent this much later than its workers.
 _FINISH_SECONDS = 300.0
+_MARK_VARIABLE = "RALLYPOINT_WORKERS"  # By it, leftovers.py knows the processes of one round.
 _EXIT_POLL_SECONDS = 0.25
+_NEWS_SECONDS = 5.0
 
 
 class Supervisor:
@@ -141,7 +146,9 @@ class Supervisor:
 
     def _start_workers(self, original: Method, group: Any) -> Any:
         self._note_stop()
+        mark = os.environ[_MARK_VARIABLE] = secrets.token_hex(8)
         with contextlib.ExitStack() as contexts:
+            contexts.callback(os.environ.pop, _MARK_VARIABLE, None)
             for hook in self._hooks:
                 contexts.enter_context(hook.starting(self._agent, group))
             ids = original(group)
@@ -152,7 +159,9 @@ class Supervisor:
         is_last_restart = self._max_restarts > 0 and self._agent.restarts_left == 0
         failures = Failures(self._membership, workers, is_last_restart)
         self._processes, self._failures, self._workers, self._exit_codes = processes, failures, workers, []
-        self._ending = Ending(self._membership, workers, processes, self._saves, self._limits)
+        leftovers = Leftovers(pids.values(), f"{_MARK_VARIABLE}={mark}")
+        self._ending = Ending(self._membership, workers, processes, leftovers, self._saves, self._limits)
+        self._membership.before_join = self._ending.kill_leftovers
         self._core.post(events.WorkersStarted(len(ids), self._agent.shutdown_seconds, len(pids) == len(ids)))
         self._sees_close = self._agent.call_before_close(self._end_workers)
         if pids and self._membership.settings.is_fenced:  # Until then, the workers would survive this agent.
@@ -263,6 +272,7 @@ class Supervisor:
         self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
         self._failures.report(patiently=True)
         self._report_last_steps()
+        self._spare_leftovers()
         if not is_excused and membership.is_to_blame():
             if not has_restarts:
                 self._core.post(events.RestartsUsedUp(self._final_cause()))
@@ -326,7 +336,13 @@ class Supervisor:
         if not self._sees_close:
             self._kill_before_signal()
         original(*arguments, **named)
+        self._spare_leftovers()
         self._note_stop()
+
+    def _spare_leftovers(self) -> None:
+        """What a finished script has left running is its own business."""
+        if self._ending is not None and self._core.state.outcome.work != Work.FINISHED:
+            self._ending.spare_leftovers()
 
     def _note_stop(self) -> None:
         if self._core.state.workers.phase in BEFORE_STOP:
@@ -368,6 +384,11 @@ class Supervisor:
         self._agent.enter_exit_barrier()
         self._leaving.finish(max(seconds, 30.0), unless_notice=False)
         self._core.post(events.WaitsAtExit(self._setup.serves_others and membership.round.nodes > 1))
+        self._stay_for_others(deadline)
+        self._leaving.check_success()
+
+    def _stay_for_others(self, deadline: float) -> None:
+        membership = self._membership
         if self._wait_for_others(deadline) or not (self._setup.serves_others or membership.outages.has_roll_calls):
             return
         duty = "serves MASTER_PORT" if self._setup.serves_others else "stays for roll calls (on_lost=peers)"
@@ -376,6 +397,7 @@ class Supervisor:
             while not self._wait_for_others(time.monotonic() + 10.0):
                 answer = membership.look_at_round(membership.round)
                 if answer and answer["broken"] and not answer["interrupted"]:
+                    membership.wait_for_round_end(_NEWS_SECONDS)  # The session says how it has ended.
                     return
 
     def _wait_for_others(self, deadline: float) -> bool:

@@ -15,6 +15,7 @@ import time
 from typing import Any
 
 from .processes import descendants
+from .writes import Writes
 
 Frame = tuple[str, int, str]  # file, line, function
 Answer = dict[str, Any]  # see _status() and _details() of the probe
@@ -64,6 +65,7 @@ class Worker:
     error_output: str = ""  # the file of --redirects or --tee
 
     has_exited: bool = False
+    has_ended: bool = False  # Its script has reached its end without an error.
     is_stopped: bool = False
     answer: Answer | None = None  # to the last question
     last_answer: Answer | None = None
@@ -77,6 +79,7 @@ class Worker:
     _output_sizes: collections.deque[tuple[float, int]] = dataclasses.field(
         default_factory=lambda: collections.deque(maxlen=_OUTPUT_SIZES_MAX)
     )
+    _writes: Writes | None = None
     _silent_since: float | None = None
     _cpu: tuple[float, float] = (0.0, 0.0)  # when it was read, and its seconds
 
@@ -198,6 +201,8 @@ class Worker:
             self._note_wait(answer, now)
         if self.is_stopped:
             return
+        had_ended = self.has_ended
+        self.has_ended = answer["has_ended"] if answer else had_ended or not (self.end() or {}).get("has_failed", True)
         if self.last_answer is None or before is None or self.last_answer["pid"] not in states:
             self.moved_at, self.last_answer = now, answer  # A shell has gone on to another program.
         elif answer is not None and answer["progress"] != before["progress"]:
@@ -206,6 +211,12 @@ class Worker:
                 self.communicated_after = read_at
         elif answer is not None and answer["steps"] != before["steps"]:
             self.moved_at = now
+        elif self.has_ended:  # Only a save is worth the wait now.
+            self._writes = self._writes or Writes(self.pid)
+            is_saving = (answer or {}).get("save_call") or (
+                (writing := self._writes.look()) and not writing.is_on_trial
+            )
+            self.moved_at = now if is_saving or not had_ended else self.moved_at
         elif not self.last_answer["has_peers"] and not (before["is_joining"] and self.last_answer["is_joining"]):
             # It has no operations to count, so any work is progress.
             is_working = self.cpu_percent >= _BUSY_PERCENT or self.last_answer["position"] != before["position"]

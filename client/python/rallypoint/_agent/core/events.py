@@ -84,6 +84,7 @@ class Refused(Event):
     """The cluster does not let this agent into the run."""
 
     end: JobEnd | None = None  # set if that is because the job has ended
+    has_belonged: bool = False  # The job had taken this agent, as a worker or as a spare.
 
 
 @dataclass(frozen=True)

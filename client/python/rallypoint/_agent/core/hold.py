@@ -3,6 +3,9 @@
 The session's fence ends with its round. From then on, this hold keeps two workers from having one rank: it is a short
 lease, and the workers are frozen when it expires. The agent's next join ends it.
 
+After the job's end only a new launch can follow. So the lease is long then, and no outage interrupts a last save.
+Embedded members need none, because they serve no new launch.
+
     the round ends --> CONFIRMED <--an answer in time / none--> EXPIRED
                            |                                       |
                            +-----> LOST or UNAVAILABLE <-----------+   when the cluster refuses
@@ -29,6 +32,7 @@ _DELAY_SECONDS = 0.5  # Most workers have ended by then, and need no hold.
 _FIRST_ANSWER_SECONDS = 2.5  # A node is lost 3 s after its connection has closed (raft/base/liveness.h).
 _LEASE_SECONDS = 6.0  # If this node dies, the next round is late by this time at most.
 _LEASE_SECONDS_PER_NODE = 0.003  # The nodes of a large job renew less often.
+_LAST_LEASE_SECONDS_MAX = 3600.0  # The cluster gives no longer one.
 _MARGIN_SECONDS = 0.5  # the time to freeze the workers
 _RETRY_SECONDS = 0.1
 _FROZEN_SAVE_TRIES = 3  # Each is short, so that most of the lease is left when the workers continue.
@@ -56,11 +60,13 @@ class RoundHold:
     """The hold for the workers that have started last."""
 
     round: Round | None = None  # None if the hold is over
+    grace_seconds: float = 0.0
     state: Hold = Hold.CONFIRMED
     reason: str = ""  # why the workers are spared
     expires_at: float = math.inf  # infinite until the round is over
     renew_at: float = math.inf
     asked_at: float | None = None  # of the newest renewal
+    asked_seconds: float = 0.0  # likewise
     task: Task | None = None
     refusal: RallypointError | None = None  # of that renewal, while its meaning is found out
     was_frozen: bool = False  # at that refusal
@@ -82,7 +88,7 @@ class RoundHold:
 
     def take(self, event: events.Event, turn: Turn, seat: Seat, fence: Fence, hosts: Hosts) -> None:
         if isinstance(event, events.WorkersStarted):
-            vars(self).update(vars(RoundHold(seat.round)))
+            vars(self).update(vars(RoundHold(seat.round, event.grace_seconds)))
         elif isinstance(event, events.WorkersSpared):
             self.reason = event.reason
         elif isinstance(event, events.SaveIsFrozen):
@@ -104,6 +110,9 @@ class RoundHold:
     def _end(self) -> None:
         self.round, self.task, self.tries_left = None, None, 0
 
+    def _is_job_over(self, seat: Seat) -> bool:
+        return seat.is_closed if self.has_job_ended is None else self.has_job_ended
+
     def _lease_seconds(self) -> float:
         assert self.round is not None
         return _LEASE_SECONDS + _LEASE_SECONDS_PER_NODE * self.round.nodes
@@ -116,7 +125,10 @@ class RoundHold:
         if self.refusal is not None:
             self._examine_refusal(turn, seat, fence, hosts)
         elif turn.now >= self.renew_at:
-            self.asked_at = turn.now
+            self.asked_at, self.asked_seconds = turn.now, self._lease_seconds()
+            if self._is_job_over(seat) and not turn.settings.embedded_hosts:
+                seconds = turn.settings.save_seconds if self.reason else self.grace_seconds
+                self.asked_seconds = min(self.asked_seconds + seconds, _LAST_LEASE_SECONDS_MAX)
             if hosts.members == Members.DEAD:
                 self._extend(turn, seat, fence)
             else:
@@ -126,8 +138,9 @@ class RoundHold:
         assert self.round is not None
         settings, lease, left = turn.settings, self._lease_seconds(), self.expires_at - turn.now
         request = HoldRequest(run=settings.run, node=settings.name, incarnation=settings.incarnation)
-        request["round"], request["for_ms"], request["reason"] = self.round.number, int(1000 * lease), self.reason
-        timeout = lease / 3 if self.tries_left else left if left > 0 else lease / 2
+        request["round"], request["reason"] = self.round.number, self.reason
+        request["for_ms"] = int(1000 * self.asked_seconds)
+        timeout = lease / 3 if self.tries_left else min(left, lease) if left > 0 else lease / 2
         self.task = turn.do(Call("Rendezvous/Hold", request, max(timeout, 0.01)))
 
     def _take_answer(self, done: events.Done, turn: Turn, seat: Seat, fence: Fence) -> None:
@@ -154,8 +167,8 @@ class RoundHold:
     def _extend(self, turn: Turn, seat: Seat, fence: Fence) -> None:
         """The lease counts from the request, because the cluster may have answered at any time since."""
         assert self.asked_at is not None
-        lease, self.refusal = self._lease_seconds(), None
-        self.expires_at, self.renew_at = self.asked_at + lease - _MARGIN_SECONDS, self.asked_at + lease / 4
+        self.expires_at = self.asked_at + self.asked_seconds - _MARGIN_SECONDS
+        self.renew_at, self.refusal = self.asked_at + self._lease_seconds() / 4, None
         if turn.now >= self.expires_at:
             self.tries_left = max(0, self.tries_left - 1)
             return
@@ -186,8 +199,7 @@ class RoundHold:
             self._end()
 
     def _become(self, state: Hold, turn: Turn, seat: Seat, fence: Fence) -> None:
-        has_job_ended = seat.is_closed if self.has_job_ended is None else self.has_job_ended
-        if state != Hold.LOST and has_job_ended:
+        if state != Hold.LOST and turn.settings.embedded_hosts and self._is_job_over(seat):
             state = Hold.CONFIRMED
         elif state != Hold.CONFIRMED and not turn.settings.is_fenced:
             state = Hold.UNAVAILABLE

@@ -1,7 +1,7 @@
 """How this agent's part of the job ends: what it tells the cluster, and whether it exits with 0.
 
-An agent exits with 0 in two cases only. Its workers have all exited with 0 and need not run again, or the job has
-succeeded while it waited for a seat.
+An agent exits with 0 in two cases only. The job has succeeded with this agent in it. Or its workers have all exited
+with 0 and need not run again, and it has not heard that their round has ended in another way.
 """
 
 from __future__ import annotations
@@ -10,9 +10,11 @@ import dataclasses
 import logging
 
 from ..._visible import visible
+from ..known_texts import is_success
 from . import events
 from .effects import CloseRun, Exit, Finish, Leave, Log, SendLeave
 from .fence import Fence
+from .messages import RunResponse
 from .roll_call import Mark, Work
 from .seat import Seat
 from .turn import Turn
@@ -20,6 +22,14 @@ from .values import JobEnd
 from .workers import Phase
 
 _LEAVE_SECONDS, _SIGNAL_LEAVE_SECONDS = 30.0, 3.0
+
+
+def has_job_succeeded(answer: RunResponse) -> bool | None:
+    """For a finished agent whose round has broken. Returns None while the other nodes can go on without it."""
+    run = answer["run"]
+    if run["state"] == "CLOSED":
+        return run["succeeded"]
+    return None if answer["nodes_present"] >= run["config"]["min_nodes"] else False
 
 
 @dataclasses.dataclass
@@ -32,6 +42,7 @@ class Outcome:
     final_failure: str = ""  # set when they have failed and no restart is left
     has_left: bool = False
     was_refused: bool = False
+    is_success_doubted: bool = False  # The cluster has said that the round has ended, and not with the job's success.
     job_end: JobEnd | None = None  # set when this launch is known to have failed, or was cancelled
     # The cluster would count this node as lost, or other nodes will need its MASTER_PORT after an outage.
     would_be_missed: bool = True
@@ -46,7 +57,9 @@ class Outcome:
     ) -> None:
         """`phase` is the one before the event. If the listed hosts are gone, nobody can be told of an end."""
         if isinstance(event, events.News) and event.what == "joined" and not self.has_left:
-            self.work, self.must_rerun = Work.RUNNING, False
+            self.work, self.must_rerun, self.is_success_doubted = Work.RUNNING, False, False
+        elif isinstance(event, events.News) and event.what in ("broken", "lost", "closed"):
+            self.is_success_doubted = event.what != "closed" or not is_success(event.text)
         elif isinstance(event, events.WorkIsOver):
             self.work = max(self.work, Work.ENDED)
         elif isinstance(event, events.Interrupted):
@@ -66,7 +79,7 @@ class Outcome:
         elif isinstance(event, events.JobEnded):
             self.job_end = event.end
         elif isinstance(event, events.Refused):
-            self._take_refusal(event.end, turn, seat)
+            self._take_refusal(event, turn)
         elif isinstance(event, events.Leaving) and not self.has_left:
             self.has_left = True
             turn.do(SendLeave())
@@ -83,21 +96,25 @@ class Outcome:
         else:
             self.has_left = True
 
-    def _take_refusal(self, end: JobEnd | None, turn: Turn, seat: Seat) -> None:
-        self.was_refused = True
-        if end is None or end.state != "SUCCEEDED":
+    def _take_refusal(self, refusal: events.Refused, turn: Turn) -> None:
+        self.was_refused, end = True, refusal.end
+        if end is None or end.state != "SUCCEEDED" or not refusal.has_belonged:
             self.job_end = end or self.job_end
             turn.do(Exit(1))
             return
-        separator = "port in --rdzv_endpoint" if turn.settings.embedded_hosts else "--rdzv_id"
-        note = "" if seat.round.number else f", and nothing ran here. A separate job needs another {separator}"
-        turn.do(Log(f"run {turn.settings.run} has succeeded; this node was not needed{note}"))
+        turn.do(Log(f"run {turn.settings.run} has succeeded; this node was not needed"))
         turn.do(Exit(0))
 
     def _report_end(self, end: events.Shutdown, turn: Turn, seat: Seat) -> None:
         """Workers that have failed for good close the run. Otherwise the other nodes go on."""
-        if self.has_left or self.was_refused or seat.is_closed:
+        if self.has_left:
             return
+        if not self.was_refused and not seat.is_closed:
+            self._decide_end(end, turn, seat)
+        if seat.round.number:  # A closed run keeps this node's ranks from a new launch until it hears this.
+            turn.do(Leave("its workers have ended", _SIGNAL_LEAVE_SECONDS))
+
+    def _decide_end(self, end: events.Shutdown, turn: Turn, seat: Seat) -> None:
         failure = self.final_failure or end.failure  # PyTorch 2.5 calls shutdown() before it raises the failure.
         cause, ends_job = failure or end.error, bool(failure) or end.has_timed_out
         if end.is_signal:

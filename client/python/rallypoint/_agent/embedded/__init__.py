@@ -10,9 +10,9 @@ hosts      parses --rdzv_endpoint, and finds out whether a host is this machine
 host_file  finds the host through a shared file, for c10d's store_type=file
 keeper     chooses this agent's member, and starts it again if it ends
 member     the process of a member; folders has its temporary folder
-arrival    starts the keeper when no other launch is in the way, and waits until the members serve
-launch     keeps two launches apart; launch_rule decides, and commands has the hash that they compare
-presence   tells the hosts which agents still need them; presence_keys reads that
+arrival    starts the keeper when no other job or launch is in the way, and waits until the members serve
+presence   tells the hosts which agents still need them
+local_users hands the members' key to the job's user on this node
 lost_hosts looks at the hosts when their members do not answer
 departure  decides how long a member outlasts its own node's work
 report     prints the job's report at its end, and keeps its files fresh

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import http.client
+import re
 import socket
 import time
 from collections.abc import Callable
@@ -11,21 +13,22 @@ from collections.abc import Callable
 from ..._torch_versions import rendezvous_api
 from ..._visible import visible
 from ...client import Client
-from ...errors import DeadlineExceeded, NotFound, RallypointError, ResourceExhausted, Unavailable
+from ...errors import DeadlineExceeded, NotFound, RallypointError, ResourceExhausted, Unauthenticated, Unavailable
 from ...jobs import FINAL
+from ..join_errors import OTHER_JOB
 from ..membership import log
 from .host_file import find_host
 from .hosts import MEMBER_PREFIX, Host
 from .keeper import Keeper
-from .launch import Launch, OtherLaunch
-from .presence_keys import hosting_runs
 from .rank_claim import RankClaim
 from .settings import Settings
 
 _CALL_SECONDS = 2.0
 _TRIES_BEFORE_START = 2
 _FIRST_WARNING_SECONDS = 5.0
+_OTHER_JOB_SECONDS = 3.0  # The last command of a batch script may be about to end.
 _PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.02, 0.25
+_ENDED = "the members belong to a launch that has ended, and will stop soon"
 _TRANSIENT = (Unavailable, DeadlineExceeded, ResourceExhausted)
 
 
@@ -38,67 +41,39 @@ class _Answer:
     objection: str = ""  # why this agent must neither join that member nor add one to its cluster
     has_ended: bool = False  # The objection is that its launch has ended.
     has_leader: bool = False
-    owners: frozenset[str] = frozenset()  # the runs whose agents run the members
+    serves_other_job: bool = False
 
 
 class Arrival:
-    def __init__(
-        self, settings: Settings, command: bytes | None, resources: contextlib.ExitStack, may_claim: Callable[[], bool]
-    ) -> None:
-        """`command` is for the launch, and `may_claim` for the keeper. `resources` gets all that must be ended."""
+    def __init__(self, settings: Settings, resources: contextlib.ExitStack, may_claim: Callable[[], bool]) -> None:
+        """`may_claim` is for the keeper. `resources` gets all that must be ended."""
         self.settings = settings
-        self.other_owners: frozenset[str] = frozenset()
         self._resources, self._may_claim = resources, may_claim
         self._tries_left = _TRIES_BEFORE_START
         self._keeper: Keeper | None = None
-        self._command = command
-        self._launches: dict[tuple[Host, ...], Launch] = {}  # A shared file may name several hosts in turn.
+        self._refused_since: float | None = None
         self.rank_claim: RankClaim | None = None
         if settings.static:
             name = settings.conf.get("node_name") or settings.local_address or socket.gethostname()
-            self.rank_claim = RankClaim(self._launch().client, settings.run, settings.static, name)
+            client = resources.enter_context(settings.connect(settings.hosts, _CALL_SECONDS))
+            self.rank_claim = RankClaim(client, settings.run, settings.static, name)
 
-    def wait(self) -> tuple[Keeper, Launch]:
+    def wait(self) -> Keeper:
         """Raises one of torch's rendezvous errors when the time is over, or as soon as the wait is in vain."""
-        try:
-            self._wait()
-        except OtherLaunch as error:
-            self._serve_other_launch(str(error))
-            raise rendezvous_api().RendezvousError(str(error)) from None
-        assert self._keeper is not None
-        return self._keeper, self._launch()
-
-    def _wait(self) -> None:
         began, warn_at, seconds = time.monotonic(), _FIRST_WARNING_SECONDS, self.settings.arrival_seconds
         key = "join_timeout" if seconds == self.settings.join_seconds else "read_timeout"
         while obstacle := self._find_obstacle():
             waited = time.monotonic() - began
             if self._keeper is not None and self._keeper.failure:
                 raise rendezvous_api().RendezvousConnectionError(self._keeper.failure)
-            if waited >= seconds + self._launch().excused_seconds:
+            if waited >= seconds:
                 raise rendezvous_api().RendezvousConnectionError(f"no start in {seconds:g} s ({key}): {obstacle}")
             if waited >= warn_at:
                 warn_at = 3 * waited
                 log.warning("run %s: no workers here after %.0f s: %s", self.settings.run, waited, obstacle)
             time.sleep(min(_PAUSE_SECONDS_MIN + waited / 20, _PAUSE_SECONDS_MAX))
-        if self.other_owners:
-            text = "run %s: the members belong to job %s, and end with it; a separate job should have its own port"
-            log.warning(text, self.settings.run, visible(min(self.other_owners)))
-
-    def _launch(self) -> Launch:
-        hosts = tuple(self.settings.hosts)
-        if hosts not in self._launches:
-            client = Client(list(map(str, hosts)), timeout=_CALL_SECONDS, use_environment=False)
-            self._launches[hosts] = Launch(self._resources.enter_context(client), self.settings, self._command)
-            self._resources.callback(self._launches[hosts].close)
-        return self._launches[hosts]
-
-    def _serve_other_launch(self, refusal: str) -> None:
-        """If two jobs start at once, the refused one may have started the member."""
-        if self._keeper is not None and self._keeper.own is not None and len(self.settings.hosts) == 1:
-            text = "run %s: %s. This agent keeps its member until that job has ended (Ctrl-C ends it)"
-            log.warning(text, self.settings.run, refusal)
-            self._launch().wait_for_other_launch()
+        assert self._keeper is not None
+        return self._keeper
 
     def _find_obstacle(self) -> str:
         """Returns an empty text if the agent can join."""
@@ -107,12 +82,19 @@ class Arrival:
             self.settings, self._keeper = dataclasses.replace(self.settings, hosts=[host], is_host=is_host), None
         answers = {host: _ask(host, self.settings) for host in self.settings.hosts}
         has_leader = any(answer.has_leader for answer in answers.values())
+        foreign = [host for host, answer in answers.items() if answer.serves_other_job and not has_leader]
+        self._refused_since = (self._refused_since or time.monotonic()) if foreign else None
+        if self._refused_since is not None:
+            refusal = f"the member at {foreign[0]} {OTHER_JOB}"
+            if time.monotonic() >= self._refused_since + _OTHER_JOB_SECONDS:
+                raise rendezvous_api().RendezvousError(refusal)
+            return refusal
         if objection := max(answer.objection for answer in answers.values()):
             if self._keeper is not None and not has_leader and any(answer.has_ended for answer in answers.values()):
                 self._keeper.stop()  # Its member would keep the data of the ended launch, and this objection, for ever.
                 self._keeper = None
             return objection
-        if has_leader and (obstacle := self._find_other_launch()):  # A new launch adds no member to an old one.
+        if has_leader and (obstacle := self._find_rival()):  # A new launch adds no member to an old one.
             return obstacle
         causes = [answer.call_error for answer in answers.values() if answer.call_error]
         if self._keeper is None:
@@ -121,23 +103,16 @@ class Arrival:
                 return "; ".join(causes)
             self._keeper = Keeper(self.settings, self._may_claim)
             self._resources.callback(self._keeper.stop)
-        for answer in answers.values():
-            if answer.has_leader:
-                self.other_owners = answer.owners - {self.settings.run}
-                return ""
+        if has_leader:
+            return ""
         if closed := [f"{host} ({one.connection_error})" for host, one in answers.items() if one.connection_error]:
             causes.append(f"no member runs at {' or '.join(closed)}. {self._advice(self._keeper)}")
         ports = ", ".join(str(host.peer) for host in answers)
         return "; ".join(causes) or f"the members have no leader; they must reach each other at {ports}"
 
-    def _find_other_launch(self) -> str:
+    def _find_rival(self) -> str:
         try:
-            return (
-                self._launch().find_obstacle()
-                # An old launch may have given way just now, and its members end next.
-                or _ended_launch(self._launch().client, hosting_runs(self._launch().client))
-                or (self.rank_claim.find_obstacle() if self.rank_claim else "")
-            )
+            return self.rank_claim.find_obstacle() if self.rank_claim else ""
         except (*_TRANSIENT, NotFound) as error:  # New members do not know a lease of the last ones.
             return f"the members do not answer: {error}"
         except RallypointError:  # A member that refuses keys may still serve the job.
@@ -168,16 +143,18 @@ class Arrival:
 def _ask(host: Host, settings: Settings) -> _Answer:
     if connection_error := host.connection_error():
         return _Answer(connection_error)
-    with Client(str(host), timeout=_CALL_SECONDS, use_environment=False) as client:
+    with settings.connect([host], _CALL_SECONDS) as client:
         try:
             if objection := _other_list(_member_names(client, host, settings.port_option), host, settings.hosts):
                 return _Answer(objection=objection)
             status = client.status()
             if not int(status["raftAppliedIndex"]):  # A read would wait for the cluster's data.
                 return _Answer()
-            has_leader, owners = bool(int(status["leader"])), hosting_runs(client)
-            ended = _ended_launch(client, owners)
-            return _Answer(objection=ended, has_ended=bool(ended), has_leader=has_leader, owners=owners)
+            if _has_ended(client, settings.run):
+                return _Answer(objection=_ENDED, has_ended=True, has_leader=bool(int(status["leader"])))
+            return _Answer(has_leader=bool(int(status["leader"])))
+        except Unauthenticated:
+            return _Answer(serves_other_job=True) if _may_go_on(host) else _Answer(objection=_ENDED)
         except RallypointError:
             text = f"{host} is open, but no member answers; another program may use that port ({settings.port_option})"
             return _Answer(call_error=text)
@@ -186,9 +163,9 @@ def _ask(host: Host, settings: Settings) -> _Answer:
 def _member_names(client: Client, host: Host, option: str) -> set[str]:
     try:
         names = {member["name"] for member in client.members()}
-    except _TRANSIENT:
-        raise
-    except RallypointError:
+    except RallypointError as error:
+        if isinstance(error, _TRANSIENT) or error.reason == "JOB_TOKEN_NEEDED":
+            raise
         names = set()
     if not names or not all(name.startswith(MEMBER_PREFIX) for name in names):
         raise rendezvous_api().RendezvousConnectionError(
@@ -209,13 +186,21 @@ def _other_list(names: set[str], host: Host, hosts: list[Host]) -> str:
     )
 
 
-def _ended_launch(client: Client, owners: frozenset[str]) -> str:
+def _has_ended(client: Client, run: str) -> bool:
     """The next command of a batch script must not use members that are about to end."""
-    for owner in owners:
-        with contextlib.suppress(NotFound):
-            answer = client.call(
-                "/rallypoint.v1.JobStatus/Detail", {"job": owner, "allow_stale": True}, repeatable=True
-            )
-            if answer["summary"]["state"].removeprefix("JOB_") in FINAL:
-                return f"the members belong to a launch of job {visible(owner)} that has ended, and will stop soon"
-    return ""
+    with contextlib.suppress(NotFound):
+        answer = client.call("/rallypoint.v1.JobStatus/Detail", {"job": run, "allow_stale": True}, repeatable=True)
+        return answer["summary"]["state"].removeprefix("JOB_") in FINAL
+    return False
+
+
+def _may_go_on(host: Host) -> bool:
+    """Of another job, only the public metrics can be read."""
+    connection = http.client.HTTPConnection(host.name, host.port, timeout=_CALL_SECONDS)
+    with contextlib.suppress(OSError, http.client.HTTPException), contextlib.closing(connection):
+        connection.request("GET", "/metrics")
+        states = re.findall(
+            r'^rallypoint_jobs\{state="(\w+)"\} [1-9]', connection.getresponse().read().decode(), re.MULTILINE
+        )
+        return not any(state.upper() in FINAL for state in states)
+    return False

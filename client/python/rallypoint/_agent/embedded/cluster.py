@@ -14,13 +14,12 @@ from ...errors import RallypointError
 from ..core.effects import ProbeHosts
 from ..membership import Embedding, Membership, log
 from ..saves import ignoring_repeats
-from ..torch_adapter import launched_command, signal_errors, signal_of, static_options
+from ..torch_adapter import signal_errors, signal_of, static_options
 from .arrival import Arrival
-from .commands import command_text
 from .departure import Departure, Stay
+from .local_users import LocalUsers
 from .lost_hosts import LostHosts
-from .presence import Presence
-from .presence_keys import count_staying_hosts, hosting_runs
+from .presence import Presence, count_staying_hosts
 from .report import Reporter
 from .settings import read_settings
 
@@ -50,23 +49,18 @@ class EmbeddedCluster:
         self._membership: Membership | None = None
         self._is_closing = False
         with contextlib.ExitStack() as resources:
-            words = launched_command()
-            command = None if words is None else command_text(words)
             settings = read_settings(params, static_options(), resources)
             if settings.static:
                 text = "run %s: --node_rank and --master_addr are used, whatever torchrun warns. The member is at %s"
                 log.warning(text, settings.run, settings.static.host)
-            arrival = Arrival(settings, command, resources, self._may_claim)
-            keeper, self._launch = arrival.wait()
-            self._keeper = keeper
-            self.settings, self._uses_other_job = arrival.settings, bool(arrival.other_owners)
-            self._claim = arrival.rank_claim
+            arrival = Arrival(settings, resources, self._may_claim)
+            self._keeper = keeper = arrival.wait()
+            self.settings, self._claim = arrival.settings, arrival.rank_claim
             self.conf = {**self.settings.conf, **({"node_name": self._claim.name} if self._claim else {})}
             self.endpoints = [str(host) for host in self.settings.hosts]
-            self._client = resources.enter_context(Client(self.endpoints, timeout=_CALL_SECONDS, use_environment=False))
-            self._presence = Presence(
-                self._client, self.settings.run, lambda: keeper.own is not None, self._launch, self._claim
-            )
+            self._client = resources.enter_context(self.settings.connect(self.settings.hosts, _CALL_SECONDS))
+            resources.callback(LocalUsers(self.settings, keeper).close)
+            self._presence = Presence(self._client, self.settings.run, self._is_host, self._claim)
             resources.callback(self._presence.close)
             resources.enter_context(_restoring("RALLYPOINT_ENDPOINTS"))  # The agent sets it for its workers.
             self._resources = resources.pop_all()
@@ -82,32 +76,27 @@ class EmbeddedCluster:
 
     def attach(self, membership: Membership) -> None:
         self._membership = membership
-        self._reporter = Reporter(self._client, self.settings, membership, self._is_reporter, self._uses_other_job)
+        self._reporter = Reporter(self._client, self.settings, membership, self._is_host)
         self._resources.callback(self._reporter.close)
-        self._launch.note_incarnation(membership.incarnation)
-        membership.core.execute_with(ProbeHosts, LostHosts(membership, self.settings.hosts, self._keeper).probe)
+        membership.core.execute_with(ProbeHosts, LostHosts(membership, self.settings, self._keeper).probe)
         if self._claim is not None:
             self._claim.attach(membership)
 
     def check_round(self) -> None:
-        """Raises torch's RendezvousError if this agent must leave its new seat to another launch or rank."""
-        self._launch.check_round()
+        """Raises torch's RendezvousError if this agent must leave its new seat to another rank."""
         if self._claim is not None:
             self._claim.check_round()
 
-    def _is_reporter(self) -> bool:
+    def _is_host(self) -> bool:
         """Each listed host has the report, because any of them may be lost, and their folders need not be shared."""
-        membership = self._membership
-        has_rank_0 = membership is not None and bool(membership.round.number) and membership.round.rank == 0
-        return self._keeper.own is not None or (self._uses_other_job and has_rank_0)
+        return self._keeper.own is not None
 
     def _may_claim(self) -> bool:
         """A new, single member does not know that the job has ended. So spares there would run it again."""
         membership = self._membership
         if self._is_closing or membership is None or len(self.endpoints) > 1:
             return not self._is_closing
-        has_work = membership.has_seat or self._uses_other_job
-        return has_work and not membership.has_left and not membership.is_closed
+        return membership.has_seat and not membership.has_left and not membership.is_closed
 
     def close(self, signal_number: int | None = None, has_failed: bool = False) -> None:
         """Ends the member when the other nodes can do without it. This agent must have left the run."""
@@ -131,26 +120,25 @@ class EmbeddedCluster:
 
     def _leave_as_host(self, membership: Membership, stay: Stay, signal_number: int | None) -> None:
         departure = Departure(self._client, self.settings.hosts, membership.run, membership.incarnation)
-        seconds = math.inf if stay == Stay.FOR_JOB else self.settings.save_seconds + _AFTER_SAVE_SECONDS
-        if (others := departure.wait_for_workers(stay, seconds)) is None:
-            self._reporter.report_without_quorum(str(self._keeper.own))
+        seconds = self.settings.save_seconds + _AFTER_SAVE_SECONDS
+        if (others := departure.wait_for_workers(stay, math.inf if stay == Stay.FOR_JOB else seconds)) is None:
+            assert self._keeper.own is not None
+            self._reporter.report_without_quorum(self._keeper.own)
             return
         self._reporter.close()  # A save in the background could replace the last one of another host.
-        client = self._resources.enter_context(
-            Client(self.endpoints, timeout=_LAST_CALL_SECONDS, use_environment=False)
-        )
+        client = self._resources.enter_context(self.settings.connect(self.settings.hosts, _LAST_CALL_SECONDS))
         if not others.are_present:
             self._reporter.report(client, signal_number)
         self._presence.leave()
         with contextlib.suppress(RallypointError):
             if others.is_closed or (others.are_present and self._ends_job(client, membership, signal_number)):
-                departure.wait_for_agents()
+                departure.wait_for_agents(seconds)
             elif not others.are_present and len(self.endpoints) > 1:  # Another host may still be reading the report.
                 departure.wait_for_agents(_REPORT_SECONDS)
 
     def _ends_job(self, client: Client, membership: Membership, signal_number: int | None) -> bool:
         """Decides about agents that still wait, if the quorum ends with this member."""
-        if 2 * count_staying_hosts(client, membership.run) > len(self.endpoints):
+        if 2 * count_staying_hosts(client) > len(self.endpoints):
             return False
         self._reporter.report(client, signal_number)
         # A scheduler may bring this host back. A person starts another command, which those agents must not join.
@@ -165,9 +153,4 @@ class EmbeddedCluster:
         membership = self._membership
         if self._claim is not None and (signal_number or (membership and membership.state.outcome.has_notice)):
             self._claim.pass_rank_on()
-        if membership is not None and membership.round.number and membership.round.rank == 0:
-            with contextlib.suppress(RallypointError):
-                may_be_last = membership.is_closed or (signal_number and self._uses_other_job)
-                if may_be_last and membership.run not in hosting_runs(self._client):
-                    self._reporter.report(self._client, signal_number)
         self._presence.leave()

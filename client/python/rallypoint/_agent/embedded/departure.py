@@ -1,8 +1,8 @@
 """How long an agent keeps its member after its own part of the job has ended.
 
 An agent that has finished keeps it until the job has ended, or has too few nodes to go on. One that got a signal keeps
-it until the workers of the other nodes have saved and ended. After the job's end, it stays until all agents know that,
-for up to a minute.
+it until the workers of the other nodes have saved and ended. After the job's end, it stays until all agents have ended
+their workers, because a new launch could otherwise take their ranks.
 """
 
 from __future__ import annotations
@@ -15,11 +15,10 @@ from ...client import Client
 from ...errors import NotFound, RallypointError
 from ..membership import Message, log
 from .hosts import Host
-from .presence_keys import count_agents
+from .presence import count_agents
 
 _SIGNAL_SPREAD_SECONDS = 2.0  # The other nodes may get the same signal this much later.
 _SILENCE_SECONDS = 30.0  # Members that are reachable have elected a leader long before.
-_AGENTS_SECONDS = 60.0
 _NOTICE_SECONDS = 3.0  # A shorter wait is not logged.
 _PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX = 0.05, 1.0
 
@@ -82,12 +81,12 @@ class Departure:
                 log.warning("run %s: this agent keeps its member %s (Ctrl-C ends it)", self._run, stay.value)
             time.sleep(min(_PAUSE_SECONDS_MIN + waited / 50, _PAUSE_SECONDS_MAX))
 
-    def wait_for_agents(self, seconds: float = _AGENTS_SECONDS) -> None:
+    def wait_for_agents(self, seconds: float) -> None:
         """After the job's end, an agent that has not heard of it would wait for the members in vain."""
         began, has_told = time.monotonic(), False
         while (waited := time.monotonic() - began) < seconds:
             try:
-                if not count_agents(self._client, self._run):
+                if not count_agents(self._client):
                     return
                 self._answered_at = time.monotonic()
             except RallypointError:
@@ -95,7 +94,7 @@ class Departure:
                     return
             if waited >= _NOTICE_SECONDS and not has_told:
                 has_told = True
-                log.warning("run %s: this agent keeps its member until all agents know of the job's end", self._run)
+                log.warning("run %s: this agent keeps its member until the other agents have ended", self._run)
             time.sleep(_PAUSE_SECONDS_MIN)
 
     def _are_members_gone(self) -> bool:

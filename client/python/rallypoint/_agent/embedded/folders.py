@@ -15,30 +15,18 @@ import tempfile
 from ...errors import FailedPrecondition
 
 _PREFIX = "rallypoint-embedded-"  # as in server/common/config/embedded.h
-_SHARED_MEMORY = "/dev/shm"
-_AMPLE_BYTES = 1 << 30
-_FIRST_BYTES = 32 << 20
-_RESERVE_BYTES = 8 << 20  # as in storage/fs/disk_budget.h
+_FIRST_BYTES = 40 << 20  # with the reserve of storage/fs/disk_budget.h
 
 
-def _room(place: str) -> int:
-    """Returns what a member may write there."""
+def _check_room(place: str) -> None:
     with contextlib.suppress(OSError):
-        if os.access(place, os.W_OK | os.X_OK):
-            usage = shutil.disk_usage(place)
-            return usage.free - _RESERVE_BYTES if usage.total else _AMPLE_BYTES
-    return 0
-
-
-def _choose_place(places: list[str]) -> str:
-    """Returns the first with ample room, or else the one with the most."""
-    best = max(places, key=lambda place: min(_room(place), _AMPLE_BYTES))
-    if _room(best) < _FIRST_BYTES:
-        raise FailedPrecondition(
-            f"the embedded member has no room in {' or '.join(places)}, or cannot write there; "
-            "name a local folder with 1 GiB of free space in --rdzv_conf=member_dir=PATH"
-        )
-    return best
+        usage = shutil.disk_usage(place)
+        if os.access(place, os.W_OK | os.X_OK) and (usage.free >= _FIRST_BYTES or not usage.total):
+            return
+    raise FailedPrecondition(
+        f"the embedded member has no room in {place}, or cannot write there; "
+        "name a local folder with 1 GiB of free space in --rdzv_conf=member_dir=PATH"
+    )
 
 
 def _own_prefix() -> str:
@@ -60,17 +48,19 @@ def _sweep(place: str) -> None:
 
 class Folder:
     def __init__(self, wanted_place: str | None) -> None:
-        # Memory comes first, because a checkpoint can stall a disk.
-        places = [wanted_place] if wanted_place else [_SHARED_MEMORY, tempfile.gettempdir()]
-        for place in places:
-            with contextlib.suppress(OSError):
-                _sweep(place)
-        self._path = tempfile.mkdtemp(prefix=_own_prefix(), dir=_choose_place(places))
+        place = wanted_place or tempfile.gettempdir()  # /dev/shm is cleared when its user logs out.
+        with contextlib.suppress(OSError):
+            _sweep(place)
+        _check_room(place)
+        self._path = tempfile.mkdtemp(prefix=_own_prefix(), dir=place)
         self.data_dir = os.path.join(self._path, "data")
-        self._lock = os.open(os.path.join(self._path, "lock"), os.O_RDWR | os.O_CREAT, 0o600)
+        # systemd deletes old files in /tmp, unless their folder has a lock.
+        self._locks = os.open(f"{self._path}/lock", os.O_RDWR | os.O_CREAT, 0o600), os.open(self._path, os.O_RDONLY)
         with contextlib.suppress(OSError):  # Without locks, nobody can sweep either.
-            fcntl.flock(self._lock, fcntl.LOCK_EX)
+            for lock in self._locks:
+                fcntl.flock(lock, fcntl.LOCK_EX)
 
     def remove(self) -> None:
-        os.close(self._lock)
+        for lock in self._locks:
+            os.close(lock)
         shutil.rmtree(self._path, ignore_errors=True)

@@ -114,7 +114,7 @@ def _check_several(hosts: list[Host]) -> None:
             raise _mistake("it mixes localhost with other hosts; give all nodes the same list, with the hosts' names")
 
 
-def _addresses(name: str) -> dict[str, socket.AddressFamily]:
+def addresses_of(name: str) -> dict[str, socket.AddressFamily]:
     with contextlib.suppress(OSError, UnicodeError):
         return {str(found[4][0]): found[0] for found in socket.getaddrinfo(name, None, type=socket.SOCK_DGRAM)}
     return {}
@@ -143,8 +143,8 @@ def _is_here(host: Host, own_name: str) -> bool:
         return True
     if host.name.startswith(own_name + ".") and f"{socket.getfqdn()}.".lower().startswith(host.name + "."):
         return True  # A pod knows its full name before DNS does.
-    addresses = _addresses(host.name)
-    return any(_is_own(*pair) for pair in addresses.items()) or bool(addresses.keys() & _addresses(own_name).keys())
+    addresses = addresses_of(host.name)
+    return any(_is_own(*pair) for pair in addresses.items()) or bool(addresses.keys() & addresses_of(own_name).keys())
 
 
 def hosts_here(hosts: list[Host]) -> list[Host]:

@@ -94,7 +94,9 @@ class Keeper:
             if self._folder is None or not keeps_data or not os.path.exists(self._folder.data_dir):
                 self._remove_folder()
                 self._folder = Folder(self._settings.member_dir)
-            self._member = Member(self.own, self._settings.hosts, self._folder.data_dir, self._claim)
+            self._member = Member(
+                self.own, self._settings.hosts, self._settings.key, self._folder.data_dir, self._claim
+            )
             return self._member
 
     def _remove_folder(self) -> None:

@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 from ..._reports import is_outage
-from ...client import Client
-from ...errors import NotFound, RallypointError
+from ...errors import NotFound, RallypointError, Unauthenticated
 from ..core.effects import HostsSeen, ProbeHosts
 from ..membership import Membership
-from .hosts import REFUSED, Host
+from .hosts import REFUSED
 from .keeper import Keeper
+from .settings import Settings
 
 _CALL_SECONDS = 3.0
 
 
 class LostHosts:
-    def __init__(self, membership: Membership, hosts: list[Host], keeper: Keeper) -> None:
-        self._membership, self._hosts, self._keeper = membership, hosts, keeper
+    def __init__(self, membership: Membership, settings: Settings, keeper: Keeper) -> None:
+        self._membership, self._settings, self._keeper = membership, settings, keeper
 
     def probe(self, task: ProbeHosts) -> HostsSeen:
-        errors = {host: host.connection_error() for host in self._hosts}
+        errors = {host: host.connection_error() for host in self._settings.hosts}
         restarting = None if self._keeper.failure else self._keeper.own
         refusals = sum(host != restarting and error == REFUSED for host, error in errors.items())
         is_only_host_open = list(errors.values()) == [""]
@@ -27,8 +27,8 @@ class LostHosts:
     def _is_member_new(self) -> bool | None:
         request = {"run": self._membership.run, "node": self._membership.name, "brief": True}
         try:
-            with Client(str(self._hosts[0]), timeout=_CALL_SECONDS, use_environment=False) as client:
+            with self._settings.connect(self._settings.hosts, _CALL_SECONDS) as client:
                 answer = client.call("/rallypoint.v1.Rendezvous/Describe", request, repeatable=True)
         except RallypointError as error:
-            return None if is_outage(error) else isinstance(error, NotFound)
+            return None if is_outage(error) else isinstance(error, (NotFound, Unauthenticated))  # of another job
         return not int(answer["run"]["last_round"])

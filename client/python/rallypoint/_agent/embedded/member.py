@@ -49,7 +49,11 @@ def check_ports(own: Host, hosts: list[Host], option: str) -> None:
 
 
 def _command(own: Host, hosts: list[Host], data_dir: str) -> list[str]:
-    peers = {host: host.peer for host in hosts} if len(hosts) > 1 else {own: Host("127.0.0.1", 0)}
+    # The members use TLS with the job's key among themselves. A single one has no peer port.
+    peers = [
+        f"--listen-peer-urls=https://{own.peer.listener}",
+        "--initial-cluster=" + ",".join(f"{host.member_name}=https://{host.peer}" for host in hosts),
+    ]
     return [
         _native.binary_path(),
         *_OPTIONS,
@@ -57,14 +61,15 @@ def _command(own: Host, hosts: list[Host], data_dir: str) -> list[str]:
         f"--data-dir={data_dir}",
         f"--listen-client-urls=http://{own.listener}",
         f"--advertise-client-urls=http://{own}",
-        f"--listen-peer-urls=http://{peers[own].listener}",
-        "--initial-cluster=" + ",".join(f"{host.member_name}=http://{peer}" for host, peer in peers.items()),
+        *(peers if len(hosts) > 1 else []),
     ]
 
 
-def start_binary(command: list[str], blocked: Iterable[int], **options: Any) -> subprocess.Popen[bytes]:
-    """The process inherits the `blocked` signals. Its output and its errors share one pipe."""
-    environment = {name: os.environ[name] for name in _VARIABLES if name in os.environ}
+def start_binary(
+    command: list[str], secret: dict[str, str], blocked: Iterable[int], **options: Any
+) -> subprocess.Popen[bytes]:
+    """It gets the variables in `secret`, and inherits the `blocked` signals. Its output and errors share a pipe."""
+    environment = {**{name: os.environ[name] for name in _VARIABLES if name in os.environ}, **secret}
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, blocked)
     try:
         return subprocess.Popen(
@@ -80,11 +85,13 @@ def start_binary(command: list[str], blocked: Iterable[int], **options: Any) -> 
 
 
 class Member:
-    def __init__(self, own: Host, hosts: list[Host], data_dir: str, claim: socket.socket) -> None:
+    def __init__(self, own: Host, hosts: list[Host], key: str, data_dir: str, claim: socket.socket) -> None:
         """Starts the process. It shares the `claim` on its port, so that no other agent starts before it has ended."""
-        command = _command(own, hosts, data_dir)
+        command, secret = _command(own, hosts, data_dir), {"EMBEDDED_JOB_KEY": key}
         # No signal ends it before it can ignore them.
-        self._process = start_binary(command, signal.valid_signals(), stdin=subprocess.PIPE, pass_fds=[claim.fileno()])
+        self._process = start_binary(
+            command, secret, signal.valid_signals(), stdin=subprocess.PIPE, pass_fds=[claim.fileno()]
+        )
 
     def wait(self) -> str:
         """Passes the member's log on until it has ended. Returns how it ended."""

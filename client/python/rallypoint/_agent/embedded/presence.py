@@ -13,21 +13,28 @@ from collections.abc import Callable
 from ... import txn
 from ...client import Client, Lease
 from ...errors import RallypointError
-from .launch import Launch
-from .presence_keys import HOSTS, agents_of
 from .rank_claim import RankClaim
 
+_HOSTS, _AGENTS = "rallypoint/embedded/hosts/", "rallypoint/embedded/agents/"
 _LEASE_SECONDS = 20  # An agent that dies just before the job's end delays the hosts' exit by this time.
 _CHECK_SECONDS = 1.0
+
+
+def count_agents(client: Client) -> int:
+    return client.count(_AGENTS, prefix=True)
+
+
+def count_staying_hosts(client: Client) -> int:
+    agents = {item.key.rpartition(b"\0")[2] for item in client.range(_AGENTS, prefix=True, keys_only=True)}
+    return sum(item.key.rpartition(b"/")[2] in agents for item in client.range(_HOSTS, prefix=True))
 
 
 class Presence:
     """The keys of one agent. Its thread writes them again if the members have lost them."""
 
-    def __init__(
-        self, client: Client, run: str, is_host: Callable[[], bool], launch: Launch, claim: RankClaim | None
-    ) -> None:
-        self._client, self._run, self._is_host, self._launch, self._claim = client, run, is_host, launch, claim
+    def __init__(self, client: Client, run: str, is_host: Callable[[], bool], claim: RankClaim | None) -> None:
+        self._client, self._run, self._is_host, self._claim = client, run, is_host, claim
+        self._agents = f"{_AGENTS}{run}\0"
         self._name = secrets.token_hex(8)
         self._lock = threading.Lock()  # protects the next three fields
         self._lease: Lease | None = None
@@ -39,8 +46,7 @@ class Presence:
 
     def leave(self) -> None:
         """This agent needs the members no longer. It may still run one."""
-        self._launch.close()
-        keys = [agents_of(self._run) + self._name, self._launch.key]
+        keys = [self._agents + self._name]
         if self._claim is not None:
             self._claim.close()
             if not self._is_host():  # A host's successor must wait until it can start a member of its own.
@@ -55,7 +61,6 @@ class Presence:
     def _keep(self) -> None:
         while not self._is_closed.wait(_CHECK_SECONDS):
             self._write()
-            self._launch.publish()
             if self._claim is not None:
                 self._claim.publish()
 
@@ -63,7 +68,7 @@ class Presence:
         with self._lock, contextlib.suppress(RallypointError):
             if self._lease is None or self._lease.lost:
                 self._lease, self._written = self._client.lease(_LEASE_SECONDS), set()
-            wanted = {agents_of(self._run): not self._has_left, HOSTS: self._is_host()}
+            wanted = {self._agents: not self._has_left, _HOSTS: self._is_host()}
             for prefix in {prefix for prefix in wanted if wanted[prefix]} - self._written:
                 self._client.put(prefix + self._name, self._run, self._lease)
                 self._written.add(prefix)

@@ -71,11 +71,9 @@ class RankClaim:
             return "the member has been replaced"
         if (first := next(iter(holders))) != self._id:
             return f"the agent on {visible(holders[first])} has --node_rank={self._rank} too, and has not ended"
-        if not self._rank:
-            self._client.delete(f"{self._prefix}owners/", prefix=True)  # The member of another job outlives a launch.
-        elif self._client.get(self._owner_key) is not None:  # The owner's lease has ended just now.
+        if self._client.get(self._owner_key) is not None:  # The owner's lease has ended just now.
             return _OWNED
-        elif not self._client.count(f"{self._prefix}names/", prefix=True):
+        if self._rank and not self._client.count(f"{self._prefix}names/", prefix=True):
             return "node 0 has not joined"  # It chooses first, so that it has the same name with each new member.
         if not self._write_name(self.name):
             self.name = f"{self.name}_{self._rank}"

@@ -22,6 +22,7 @@ from ...client import Client
 from ...errors import RallypointError
 from ..driver import start_thread
 from ..membership import Membership, Message, log
+from .hosts import Host
 from .member import start_binary
 from .settings import Settings
 
@@ -42,16 +43,12 @@ _SIGNAL_TEXTS: dict[int, str] = {
 _SCHEDULERS_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
 
 
-def file_name(summary: Message, own_first_round: int = 1) -> str:
-    """All agents of a launch find the same name. A later launch has new members, or begins with a later round.
-
-    Members of another job cannot tell a requeued launch from a restart, so their guest passes its own first round.
-    """
+def file_name(summary: Message) -> str:
+    """All agents of a launch find the same name. A later launch has new members, or begins with a later round."""
     seconds, microseconds = divmod(int(summary["created_wall_us"]), 10**6)
     job = re.sub(r"[^A-Za-z0-9-]", "_", summary["id"])[:_ID_LETTERS_MAX]
     name = f"rallypoint-{job}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime(seconds))}-{microseconds:06}"
     first_round = int(summary["round"]) - summary["restarts"] if summary.get("lost") else int(summary["round"]) + 1
-    first_round = max(first_round, own_first_round)
     return name if first_round == 1 else f"{name}-round-{first_round}"
 
 
@@ -65,12 +62,15 @@ def _news_in(detail: Message) -> object:
 class _Command:
     """One run of `job report`. Raises OSError or RallypointError if it cannot start."""
 
-    def __init__(self, run: str, endpoints: list[str], options: list[str]) -> None:
+    def __init__(self, settings: Settings, endpoints: list[str], options: list[str]) -> None:
         self.text, self.outcome = "", ""  # the report, and what the command has said after it
         self.seconds = 0.0  # its length, once it has ended
         self.has_text, self.has_ended = threading.Event(), threading.Event()
-        command = [_native.binary_path(), "job", "report", f"--endpoints={','.join(endpoints)}", *options, "--", run]
-        self.process = start_binary(command, _SCHEDULERS_SIGNALS, stdin=subprocess.DEVNULL)
+        command = [_native.binary_path(), "job", "report", f"--endpoints={','.join(endpoints)}", *options]
+        secret = {"RALLYPOINT_TOKEN": settings.key}
+        self.process = start_binary(
+            [*command, "--", settings.run], secret, _SCHEDULERS_SIGNALS, stdin=subprocess.DEVNULL
+        )
         start_thread("report-output", self._read)
 
     def _read(self) -> None:
@@ -89,11 +89,9 @@ class _Command:
 class Reporter:
     """Its thread saves the report whenever there is news. Only the thread of torch's agent may call its methods."""
 
-    def __init__(
-        self, client: Client, settings: Settings, membership: Membership, is_due: Callable[[], bool], is_guest: bool
-    ) -> None:
-        """`is_due` says whether this agent is one that reports. A guest's members belong to another job."""
-        self._is_guest, self._first_round = is_guest, 0
+    def __init__(self, client: Client, settings: Settings, membership: Membership, is_due: Callable[[], bool]) -> None:
+        """`is_due` says whether this agent is one that reports."""
+        self._settings = settings
         self._client, self._membership, self._is_due = client, membership, is_due
         self._run, self._folder = settings.run, settings.report_dir
         self._endpoints = [str(host) for host in settings.hosts]
@@ -120,13 +118,13 @@ class Reporter:
                 cause = f"the agent on node {self._membership.name} got {name}"
             self._report_end(summary, client.put_if_absent(self._key(summary), ""), self._endpoints, cause)
 
-    def report_without_quorum(self, own_endpoint: str) -> None:
+    def report_without_quorum(self, own: Host) -> None:
         """The own member still knows the last state."""
-        with contextlib.suppress(RallypointError), Client(own_endpoint, timeout=0.5, use_environment=False) as client:
+        with contextlib.suppress(RallypointError), self._settings.connect([own], 0.5) as client:
             summary = self._read_detail(client, allow_stale=True)["summary"]
             if not client.range(self._key(summary), serializable=True):
                 cause = "most of its listed hosts were lost or stopped"
-                self._report_end(summary, True, [own_endpoint], cause, "--command-timeout=300ms")
+                self._report_end(summary, True, [str(own)], cause, "--command-timeout=300ms")
 
     def _key(self, summary: Message) -> str:
         return f"rallypoint/embedded/reports/{self._run}/{summary['round']}"
@@ -136,9 +134,7 @@ class Reporter:
         return detail
 
     def _save_options(self, summary: Message) -> list[str]:
-        self._first_round = self._first_round or self._membership.round.number
-        name = file_name(summary, self._first_round if self._is_guest else 1)
-        return [f"--save={self._folder}", f"--name={name}"] if self._folder else []
+        return [f"--save={self._folder}", f"--name={file_name(summary)}"] if self._folder else []
 
     def _report_end(self, summary: Message, prints: bool, endpoints: list[str], cause: str, *options: str) -> None:
         self.close()
@@ -156,7 +152,7 @@ class Reporter:
     def _print(self, endpoints: list[str], options: list[str], prints: bool = True) -> _Command | None:
         """Returns None if the command has no report."""
         try:
-            command = _Command(self._run, endpoints, options)
+            command = _Command(self._settings, endpoints, options)
         except (OSError, RallypointError) as error:
             log.warning("run %s: there is no report: %s", self._run, error)
             return None
@@ -203,7 +199,7 @@ class Reporter:
         try:
             with self._lock:
                 if not self._is_closed.is_set():
-                    self._saving = _Command(self._run, self._endpoints, options)  # It gives up by itself.
+                    self._saving = _Command(self._settings, self._endpoints, options)  # It gives up by itself.
         except (OSError, RallypointError) as error:
             self._warn_once(f"the report cannot be saved: {error}")
 

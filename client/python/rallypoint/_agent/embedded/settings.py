@@ -5,13 +5,16 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
+from collections.abc import Iterable
 from typing import Any
 
 from ... import conf
 from ..._times import parse_seconds
+from ...client import Client
 from ...errors import InvalidArgument
 from ...security import LOGIN_SETTINGS, TLS_SETTINGS, environment_settings, variable_of
 from ..core.values import SAVE_SECONDS
+from ..job_key import command_key, slow_hash
 from ..membership import log
 from ..torch_adapter import StaticOptions, given_log_dir
 from .hosts import Host, parse_hosts, reserve_port
@@ -21,6 +24,7 @@ from .static import PORT_OPTION, StaticLaunch, read_static_launch
 @dataclasses.dataclass(frozen=True)
 class Settings:
     run: str
+    key: str = dataclasses.field(repr=False)  # The members serve only clients that have it.
     hosts: list[Host]
     is_host: bool | None  # With None, the name of the host decides.
     host_file: str  # With it, the last two fields come from that file.
@@ -28,7 +32,6 @@ class Settings:
     member_dir: str | None
     report_dir: str  # empty if no report is saved
     min_nodes: int
-    max_nodes: int
     join_seconds: float
     has_join_timeout: bool  # The user has set it.
     read_seconds: float  # c10d waits so long for its host; 0 if it is not set
@@ -44,6 +47,9 @@ class Settings:
     @property
     def arrival_seconds(self) -> float:
         return max(self.join_seconds, self.read_seconds)
+
+    def connect(self, hosts: Iterable[Host], seconds: float) -> Client:
+        return Client(list(map(str, hosts)), timeout=seconds, token=self.key, use_environment=False)
 
 
 def _read_seconds(options: dict[str, Any]) -> float:
@@ -61,7 +67,7 @@ def _refuse_security(given: dict[str, Any]) -> None:
     found = [f"{key} in --rdzv_conf" for key in given if conf.main_key(key) in TLS_SETTINGS + LOGIN_SETTINGS]
     if str(given.get("protocol")).strip().lower() == "https":
         found.append("protocol=https in --rdzv_conf")
-    variables = [variable_of(name) for name in environment_settings()]
+    variables = [variable_of(name) for name in environment_settings() if name != "token"]  # of another job
     variables += [name for name in os.environ if name.startswith("TORCH_TCPSTORE_TLS_")]
     found += [f"the variable {name}" for name in variables if os.environ[name] not in ("", "0")]
     if found:
@@ -71,8 +77,10 @@ def _refuse_security(given: dict[str, Any]) -> None:
         )
 
 
-def _find_hosts(params: Any, uses_file: bool, resources: contextlib.ExitStack) -> tuple[list[Host], bool | None]:
-    endpoint, is_host = (params.endpoint or "").strip(), params.get_as_bool("is_host")
+def _find_hosts(
+    params: Any, is_host: bool | None, uses_file: bool, resources: contextlib.ExitStack
+) -> tuple[list[Host], bool | None]:
+    endpoint = (params.endpoint or "").strip()
     if uses_file and endpoint:
         return [], False
     hosts = parse_hosts(endpoint) or parse_hosts("localhost:0" if params.max_nodes == 1 or uses_file else "localhost")
@@ -94,25 +102,35 @@ def read_settings(params: Any, static_options: StaticOptions, resources: context
     _refuse_security(params.config)
     given = dict(params.config)
     member_dir, uses_file = given.pop("member_dir", None), str(given.pop("store_type", "")).strip().lower() == "file"
-    for key in [key for key in given if not conf.is_known(key)]:
+    for key in [key for key in given if not conf.is_known(key) and not conf.similar_key(key)]:
         log.warning("--rdzv_conf: the key %r is unknown, and is ignored as in c10d%s", key, conf.hint_for(key, given))
         del given[key]
     if static := read_static_launch(params, static_options, conf.check(given)[1]):
         given = static.conf(given)
     run_config, options = conf.check(given)
-    hosts, is_host = ([static.host], not static.node_rank) if static else _find_hosts(params, uses_file, resources)
-    # A member refuses the id "default" without a key. Another job may get one of the listed hosts after its loss.
+    hosts, is_host = (
+        ([static.host], not static.node_rank)
+        if static
+        else _find_hosts(params, options.get("is_host"), uses_file, resources)
+    )
+    run = "default" if params.run_id in (None, "", "none") else str(params.run_id)
+    min_nodes = int(params.max_nodes if static else params.min_nodes)  # Only then can each node have its rank.
+    if "job_key" in params.config:
+        key = slow_hash(run, [str(params.config["job_key"])])
+    else:  # The ranks that the agents claim keep two static launches apart.
+        key = command_key(run, min_nodes, int(params.max_nodes), with_arguments=not static)
+    # A member refuses the id "default" without a key in the join.
     given.setdefault("job_key", ",".join(sorted(map(str, hosts))) if len(hosts) > 1 else "embedded")
     return Settings(
-        run="default" if params.run_id in (None, "", "none") else str(params.run_id),
+        run=run,
+        key="key-" + key,  # The library knows an agent by this prefix (client/channel/login.cc).
         hosts=hosts,
         is_host=is_host,
         host_file="" if hosts else params.endpoint.strip(),
         local_address=getattr(params, "local_addr", None),
         member_dir=member_dir and os.path.abspath(os.path.expanduser(member_dir)),
         report_dir=_report_dir(given.pop("report_dir", None)),
-        min_nodes=int(params.max_nodes if static else params.min_nodes),  # Only then can each node have its rank.
-        max_nodes=int(params.max_nodes),
+        min_nodes=min_nodes,
         join_seconds=run_config.get("join_timeout_ms", 600_000) / 1000,
         has_join_timeout="join_timeout" in params.config,
         read_seconds=_read_seconds(options),

@@ -380,7 +380,7 @@ class _Probe:
                 answer = self._status()
                 if question == b"d":
                     answer.update(self._details())
-                elif question == b"t":
+                if question == b"t" or answer["has_ended"]:
                     answer.update(self._facts_for_ending())
             connection.sendall(ascii(answer).encode() + b"\n", getattr(_socket, "MSG_NOSIGNAL", 0))
         except OSError:  # The agent has stopped waiting.
@@ -420,6 +420,8 @@ class _Probe:
             "has_recorder": any(b'"last_enqueued_collective"' in recorder for recorder in recorders),
             "lacks_durations": _lacks_durations(recorders),
             "exception": [] if error is None else self._summary(error),
+            # The interpreter sets this before it waits for the other threads and runs the exit handlers.
+            "has_ended": getattr(sys.modules.get("threading"), "_SHUTTING_DOWN", False) and not self._has_failed,
         }
 
     def _facts_for_ending(self) -> dict[str, Any]:
