@@ -35,6 +35,30 @@ def test_waiting_interpreters_become_workers_and_end_with_their_agent(start: Sta
     wait_for("all are gone", lambda: not any(map(command_line, pids)), 60)
 
 
+TRAINING = """
+import torch
+torch.manual_seed(0)
+torch.distributed.init_process_group("gloo")
+torch.optim.SGD(torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(1, 1)).parameters(), lr=1).step()
+os.environ["AFTER_THE_IMPORTS"] = "1"
+print("the precision is", torch.get_float32_matmul_precision(), "here")
+"""
+
+
+@pytest.mark.parametrize(
+    ("first_line", "precision"), [("", "highest"), ("os.environ['TORCH_ALLOW_TF32_CUBLAS_OVERRIDE'] = '1'", "high")]
+)
+def test_a_warm_worker_computes_with_the_precision_of_a_cold_one(start: Start, first_line: str, precision: str) -> None:
+    nodes = start("1", "a", conf="warm_restarts=true", restarts=1)
+    nodes.worker("a")
+    pid = waiting_interpreter(nodes, "a")
+    nodes.execute("a", "sys.exit(1)")
+    nodes.execute("a", first_line + TRAINING, 2)
+    nodes.wait_for_output(f"the precision is {precision} here")
+    assert (b"/_warm_worker.py" in command_line(pid)) == (not first_line)
+    assert ("before it imports" in nodes.output()) == bool(first_line)
+
+
 def interpreters(nodes: Nodes) -> list[int]:
     return [pid for pid in descendants(nodes.agents["a"].pid) if b"_warm_worker" in command_line(pid)]
 

@@ -15,7 +15,7 @@ import pytest
 import rallypoint
 from cluster import wait_for
 from programs import PACKAGE
-from rallypoint import conf
+from rallypoint import _torch_versions, conf
 from rallypoint._agent import warm as _warm
 from training import command_line
 from warm_interpreters import is_waiting
@@ -31,13 +31,13 @@ class Scene:
         pathlib.Path("code/train.py").write_text(textwrap.dedent(script))
         pathlib.Path("code/library.py").write_text(textwrap.dedent(library))
         self.command = (sys.executable, "-u", *arguments)
-        self.environment = {**os.environ, "OLD": "1", "PYTHONDONTWRITEBYTECODE": "1"}
+        self.environment = {**os.environ, "RALLYPOINT_OLD": "1", "PYTHONDONTWRITEBYTECODE": "1"}
         module = "code.library" if arguments[0] == "-m" else "library"
         if arguments[0] == "-m":
             pathlib.Path("code/__init__.py").touch()
-        self.interpreter = _warm._Interpreter(self.command, self.environment, ["multiprocessing", *first, module])
-        del self.environment["OLD"]
-        self.environment.update(RANK="3", LARGE="\udcff" * 100_000)
+        self.interpreter = _warm._Interpreter(self.command, self.environment, [*first, module])
+        del self.environment["RALLYPOINT_OLD"]
+        self.environment.update(RANK="3", RALLYPOINT_LARGE="\udcff" * 100_000)
 
     def wait_until_ready(self) -> None:
         wait_for("the imports have ended", lambda: is_waiting(self.interpreter.process.pid), 60)
@@ -94,7 +94,7 @@ SELF_PORTRAIT = """
     if __name__ == "__main__":
         print(sys.argv, getattr(sys, "orig_argv", None) if sys.version_info >= (3, 10) else "", sys.path, sys.flags)
         print(sorted(globals()), __file__, __package__, __spec__ and __spec__.name, type(__loader__), __builtins__)
-        print(ascii(sorted(os.environ.items())), subprocess.check_output(["sh", "-c", "echo $RANK $OLD"]))
+        print(ascii(sorted(os.environ.items())), subprocess.check_output(["sh", "-c", "echo $RANK $RALLYPOINT_OLD"]))
         print(sorted(os.listdir("/proc/self/fd")), open("/proc/self/comm").read())
         print(sys.warnoptions, warnings.filters)
         print([signal.getsignal(number) for number in range(1, 32)])
@@ -112,7 +112,7 @@ SELF_PORTRAIT = """
 
 @pytest.mark.parametrize("target", [("code/train.py",), ("-m", "code.train")])
 def test_a_warm_worker_sees_what_a_cold_one_sees(prepare: Prepare, target: tuple[str, ...]) -> None:
-    scene = prepare(SELF_PORTRAIT, arguments=(*target, "--rate", "a b", ""))
+    scene = prepare(SELF_PORTRAIT, arguments=(*target, "--rate", "a b", ""), first=("multiprocessing",))
     cold = scene.cold()
     assert cold[0] == 0 and cold[1].count("True ['3',") == 2, cold[2]
     assert scene.warm() == cold
@@ -154,12 +154,10 @@ def test_signals_that_the_agent_ignored_at_first_end_the_worker(prepare: Prepare
     assert scene.warm()[0] == (0 if before == signal.SIG_IGN else -number)
 
 
-def test_what_the_imports_print_and_set_reaches_the_worker(prepare: Prepare, capfd: pytest.CaptureFixture[str]) -> None:
-    library = "import os, sys; print('out'); print('err', file=sys.stderr); os.environ['OWN'] = 'x'; os.environ.copy()"
-    scene = prepare(
-        "import os, sys; warm = 'library' in sys.modules; import library; print(warm, os.environ['OWN'])", library
-    )
-    assert scene.warm() == (0, "out\nTrue x\n", "err\n")
+def test_what_the_imports_print_reaches_the_worker(prepare: Prepare, capfd: pytest.CaptureFixture[str]) -> None:
+    library = "import os, sys; print('out'); print('err', file=sys.stderr); os.environ.copy()"
+    scene = prepare("import sys; print('library' in sys.modules)", library)
+    assert scene.warm() == (0, "out\nTrue\n", "err\n")
     assert capfd.readouterr() == ("", "")
 
 
@@ -171,68 +169,11 @@ def test_a_changed_script_runs_warm_and_a_changed_module_cold(prepare: Prepare) 
     assert (status, output) == (0, "22\n") and errors.endswith("code/library.py has changed\n")
 
 
-@pytest.mark.parametrize(
-    ("first_line", "library", "reason"),
-    [
-        ("", "VALUE = os.getenv('RANK')", "the import of library reads RANK"),
-        ("", "VALUE = os.environ['RANK']", "the import of library failed (KeyError: 'RANK')"),
-        ("os.environ['CACHE'] = '3'", "VALUE = os.getenv('CACHE')", "it sets CACHE before it imports library"),
-        ("os.putenv('OMP_NUM_THREADS', '77')", "VALUE = 3", "it sets OMP_NUM_THREADS before it imports torch"),
-        ("os.chdir('code'); os.environ['CACHE'] = '3'", "VALUE = os.getenv('CACHE')", "it sets CACHE before"),
-        ("os.environ['CUDA_VISIBLE_DEVICES'] = '77'", "VALUE = 3", "it sets CUDA_VISIBLE_DEVICES before it imports"),
-        ("import library; os.environ['CACHE'] = '4'", "VALUE = os.getenv('CACHE', 3)", None),
-        ("from library import f; os.environ['CACHE'] = '4'", "VALUE = os.getenv('CACHE', 3); f = lambda: 0", None),
-        ("os.environ['UNREAD'] = '4'", "VALUE = 3", None),
-    ],
-)
-def test_a_worker_starts_cold_if_the_early_import_would_differ(
-    prepare: Prepare, first_line: str, library: str, reason: str | None
-) -> None:
-    scene = prepare(f"import os\n{first_line}\nimport library\nprint(library.VALUE)", f"import os\n{library}")
-    status, output, errors = scene.warm()
-    assert (status, output) == (0, "3\n")
-    assert f"this worker starts cold, because {reason}" in errors if reason else errors == ""
-
-
 def assert_same_as_cold(scene: Scene, reason: str | None) -> None:
     """Without a reason, the worker must stay warm."""
     (status, output, errors), cold = scene.warm(), scene.cold()
     assert (status, output, "") == cold and status == 0, errors
     assert f"this worker starts cold, because {reason}" in errors if reason else errors == ""
-
-
-DEFAULT = "VALUE = os.environ.setdefault('CACHE', 'default')"
-FORCED = "os.environ['CACHE'] = VALUE = 'forced'"
-
-
-@pytest.mark.parametrize(
-    ("first_line", "library", "reason"),
-    [
-        ("os.environ.setdefault('CACHE', 'own')", DEFAULT, "it sets CACHE before it imports library"),
-        ("os.environb.setdefault(b'CACHE', b'own')", DEFAULT, "it sets CACHE"),
-        ("if 'CACHE' not in os.environ: os.environ['CACHE'] = 'own'", DEFAULT, "it reads CACHE before it imports"),
-        ("print(os.getenv('CACHE'))", FORCED, "it reads CACHE"),
-        ("os.environ['CACHE'] = 'own'", FORCED, "it sets CACHE"),
-        ("os.environ['CACHE'] = 'forced'", FORCED, None),
-        ("os.environ.setdefault('CACHE', 'forced')", FORCED, None),
-        ("os.environ['PATH'] += ':own'", "os.environ['PATH'] += ':more'; VALUE = os.getenv('PATH')", "it reads PATH"),
-        ("print(os.getenv('GIVEN'))", "del os.environ['GIVEN']; VALUE = 0", "it reads GIVEN"),
-        ("os.environ['GIVEN'] = 'own'", "del os.environ['GIVEN']; VALUE = 0", "it sets GIVEN"),
-        ("os.environ['CACHE'] = 'own'", FORCED + "; del os.environ['CACHE']", "it sets CACHE"),
-        ("os.environ['CACHE'] = 'own'", "import ctypes; VALUE = ctypes.CDLL(None).setenv(b'CACHE', b'', 0)", "it sets"),
-        ("import library; os.environ.setdefault('CACHE', 'own')", DEFAULT, None),
-        ("dict(os.environ), {**os.environ}, os.environ.copy(), list(os.environ.items())", DEFAULT, None),
-        ("os.environ['GIVEN'] = 'own'", "VALUE = bool(dict(os.environ))", None),
-        ("", "os.environ['RANK'] = VALUE = '0'", None),
-    ],
-)
-def test_variables_that_an_import_changes_are_as_in_a_cold_worker(
-    prepare: Prepare, first_line: str, library: str, reason: str | None
-) -> None:
-    os.environ["GIVEN"] = "1"
-    last_line = "print(library.VALUE, [*map(os.getenv, ['CACHE', 'GIVEN', 'RANK'])])"
-    scene = prepare(f"import os\n{first_line}\nimport library\n{last_line}", f"import os\n{library}")
-    assert_same_as_cold(scene, reason)
 
 
 def write_files(files: dict[str, str]) -> None:
@@ -243,39 +184,134 @@ def write_files(files: dict[str, str]) -> None:
         pathlib.Path("path", name).write_text(text)
 
 
+# Like a native library, this one reads a variable where Python cannot see it.
+NATIVE = """
+import ctypes
+getenv = ctypes.CDLL(None).getenv
+getenv.restype = ctypes.c_char_p
+VALUE = getenv(b"UNLISTED")
+"""
+CHANGES = "it changes UNLISTED before it imports"
+
+
 @pytest.mark.parametrize(
-    "script",
+    ("first_line", "reason"),
     [
-        "import early; os.environ['CACHE'] = 'own'; import library; print(library.VALUE)",
-        "import early; early.call(lambda: (os.environ.setdefault('CACHE', 'own'), print(__import__('library').VALUE)))",
+        ("os.environ['UNLISTED'] = 'own'", CHANGES),
+        ("os.environb[b'UNLISTED'] = b'own'", CHANGES),
+        ("os.putenv('UNLISTED', 'own')", CHANGES),
+        ("import posix; posix.putenv('UNLISTED', 'own')", CHANGES),
+        ("import ctypes; ctypes.CDLL(None).setenv(b'UNLISTED', b'own', 1)", CHANGES),
+        ("import ctypes; ctypes.CDLL(None).unsetenv(b'UNLISTED')", CHANGES),
+        ("del os.environ['UNLISTED']", CHANGES),
+        ("os.environ = {**os.environ, 'UNLISTED': 'own'}", CHANGES),
+        ("os.chdir('code'); os.environ['UNLISTED'] = 'own'", CHANGES),
+        ("import early; os.environ['UNLISTED'] = 'own'", CHANGES + " library"),
+        ("import early; early.call(lambda: os.putenv('UNLISTED', 'own'))", CHANGES + " library"),
+        ("import setter", CHANGES),
+        ("os.environ['UNLISTED'] = 'given'; os.environ.setdefault('UNLISTED', 'own'); os.unsetenv('ABSENT')", None),
+        ("import early, library; os.environ['UNLISTED'] = 'own'", None),
+        ("from library import VALUE; from early import call; os.environ['UNLISTED'] = 'own'", None),
+        ("import importlib, library; importlib.import_module('early'); os.environ['UNLISTED'] = 'own'", None),
     ],
-    ids=["it is the second reader", "it is called by a library"],
 )
-def test_another_imported_module_does_not_hide_a_late_variable(prepare: Prepare, script: str) -> None:
-    write_files({"early.py": "import os; os.getenv('CACHE'); call = lambda function: function()"})
-    library = f"import os; {DEFAULT}; os.patched = lambda: 0"  # That does not make os a user of the library.
-    scene = prepare(f"import os; {script}", library, first=("early",))
-    assert_same_as_cold(scene, "it sets CACHE before it imports library")
+def test_any_change_of_the_environment_before_an_early_import_makes_the_start_cold(
+    prepare: Prepare, first_line: str, reason: str | None
+) -> None:
+    os.environ["UNLISTED"] = "given"
+    write_files({"early.py": "call = lambda function: function()", "setter.py": "import os; os.putenv('UNLISTED', '')"})
+    script = f"import os\n{first_line}\nimport library\nprint(library.VALUE)"
+    assert_same_as_cold(prepare(script, NATIVE, first=("early",)), reason)
 
 
-@pytest.mark.parametrize("is_early", [False, True])
-def test_a_module_counts_as_imported_if_an_imported_one_uses_it(prepare: Prepare, is_early: bool) -> None:
-    write_files({"early.py": f"import os; {DEFAULT}", "user.py": "import early"})
-    script = "import os, user; print(os.environ.setdefault('CACHE', 'own'))"
-    assert_same_as_cold(prepare(script, first=("early", "user") if is_early else ("early",)), None)
+@pytest.mark.parametrize(
+    ("user", "reason"),
+    [
+        ("from . import native", None),
+        ("import importlib; importlib.import_module('.native', __package__)", None),
+        ("def later(): from . import native", "it changes UNLISTED before it imports package.native"),
+    ],
+)
+def test_a_module_counts_as_imported_only_if_a_cold_worker_would_have_it(
+    prepare: Prepare, user: str, reason: str | None
+) -> None:
+    write_files({"package/__init__.py": "", "package/native.py": NATIVE, "package/user.py": user})
+    script = "import os, library; os.environ['UNLISTED'] = 'own'; from package import native; print(native.VALUE)"
+    assert_same_as_cold(prepare(script, "import package.user", first=("package.native", "package.user")), reason)
 
 
-def test_accelerate_may_clear_the_environment_for_a_moment(prepare: Prepare) -> None:
-    clear = "import os\ndef clear_environment(): old = os.environ.copy(); os.environ.clear(); os.environ.update(old)"
-    write_files({"accelerate/__init__.py": "", "accelerate/utils/environment.py": clear})
-    script = "from accelerate.utils.environment import *; clear_environment(); os.environ.setdefault('CACHE', 'own')"
-    assert_same_as_cold(prepare(script, f"import os; os.getenv('PATH'); {DEFAULT}"), "it sets CACHE")
+def test_a_module_within_an_early_import_is_guarded_too(prepare: Prepare) -> None:
+    write_files({"native.py": NATIVE})
+    script = "import posix; posix.putenv('UNLISTED', 'own'); import native; print(native.VALUE)"
+    assert_same_as_cold(prepare(script, "import native"), "it changes UNLISTED before it imports native")
 
 
-def test_a_script_that_has_begun_its_work_gets_its_default_and_a_warning(prepare: Prepare) -> None:
-    script = "import os, time\ntime.monotonic = lambda: 1e12\nprint(os.environ.setdefault('CACHE', 'own'))"
-    status, output, errors = prepare(script, f"import os; {DEFAULT}").warm()
-    assert (status, output) == (0, "own\n") and "the script sets CACHE, but library has read it already" in errors
+@pytest.mark.parametrize(
+    ("library", "reason"),
+    [
+        ("os.getenv('RANK')", "the import of library reads RANK"),
+        ("os.environ['RANK']", "the import of library failed (KeyError: 'RANK')"),
+        ("os.environ['UNLISTED'] = 'own'; import native", "the import of library changes UNLISTED"),
+        ("os.putenv('UNLISTED', 'own'); import native; os.unsetenv('UNLISTED')", "the import of library changes"),
+        ("import ctypes; ctypes.CDLL(None).setenv(b'UNLISTED', b'own', 1)", "the import of library changes UNLISTED"),
+        ("os.environ['PATH'] = os.environ['PATH']", None),
+    ],
+)
+def test_an_early_import_must_not_change_a_variable_or_read_one_of_the_round(
+    prepare: Prepare, library: str, reason: str | None
+) -> None:
+    write_files({"native.py": NATIVE})
+    scene = prepare("import library, native; print(native.VALUE)", f"import os; {library}", first=("native",))
+    assert_same_as_cold(scene, reason)
+
+
+@pytest.mark.parametrize(
+    ("names", "reason"),
+    [
+        (["UNLISTED"], "the agent has changed UNLISTED"),
+        (["MASTER_PORT", "TORCHELASTIC_RESTART_COUNT", "TORCHFT_LIGHTHOUSE", *_torch_versions.GLOO_SWITCHES], None),
+    ],
+)
+def test_only_the_variables_of_the_round_may_come_late(prepare: Prepare, names: list[str], reason: str | None) -> None:
+    scene = prepare("import library; print(library.VALUE)", NATIVE)
+    scene.environment.update(dict.fromkeys(names, "1"))
+    assert_same_as_cold(scene, reason)
+
+
+# The real torch._dynamo sets TORCHINDUCTOR_CACHE_DIR and replaces torch.manual_seed() in this way.
+DYNAMO = """
+import os, torch
+VALUE = os.environ.setdefault("CACHE", "default")
+torch.manual_seed = lambda: __import__("torch._dynamo") and "replaced"
+"""
+TORCH = {"torch/__init__.py": "manual_seed = lambda: 'plain'", "torch/_dynamo.py": DYNAMO}
+
+
+@pytest.mark.parametrize(
+    ("first_line", "library", "reason"),
+    [
+        ("", "", None),
+        ("import library", "import torch._dynamo", None),
+        ("import library, torch._dynamo; os.environ.setdefault('CACHE', 'own')", "", None),
+        ("import torch; os.environ.setdefault('CACHE', 'own')", "", "it changes CACHE before it imports torch._dynamo"),
+        ("import torch, library; torch.manual_seed(); os.environ['OWN'] = '1'", "", "it changes OWN before it imports"),
+        ("import library", "import os; os.environ.setdefault('CACHE', 'own')", "the import of library changes CACHE"),
+    ],
+)
+def test_the_effects_of_torch_appear_when_the_script_imports_their_module(
+    prepare: Prepare, first_line: str, library: str, reason: str | None
+) -> None:
+    write_files(TORCH)
+    show = "import torch; print(os.getenv('CACHE'), torch.manual_seed()); os.system('echo $CACHE')"
+    script = f"import os\n{first_line}\n{show}\nfrom torch._dynamo import VALUE\nprint(VALUE)\n{show}"
+    assert_same_as_cold(prepare(script, library, first=("torch", "torch._dynamo")), reason)
+
+
+def test_the_guard_is_absent_from_warnings_and_tracebacks(prepare: Prepare) -> None:
+    write_files({"old.py": "import warnings; warnings.warn('old', DeprecationWarning, stacklevel=2)"})
+    scene = prepare("import old\nimport missing")
+    warm = scene.warm()
+    assert warm == scene.cold() and "train.py:1: DeprecationWarning: old" in warm[2]
 
 
 START_UP = "sitecustomize, usercustomize or a .pth file"
@@ -333,7 +369,7 @@ rank_zero_only.rank = _get_rank()
     [
         ("", "", None),
         ("", "import lightning; print(lightning.rank_zero_only.rank)", "the import of library failed"),
-        ("os.environ['RANK'] = '5'", "", "it sets RANK before it imports lightning"),
+        ("os.environ['RANK'] = '5'", "", "it changes RANK before it imports lightning"),
     ],
 )
 def test_lightning_gets_the_rank_of_the_round(
@@ -355,10 +391,12 @@ def test_lightning_gets_the_rank_of_the_round(
     ids=["it has had a process group", "it has a child", "it has run for long"],
 )
 def test_a_script_that_has_begun_its_work_does_not_run_twice(prepare: Prepare, work: str) -> None:
+    write_files(TORCH)
     script = f"import os, subprocess, sys, time, types\nprint('ran')\n{work}\nfor n in '12': os.environ['CACHE'] = n"
-    status, output, errors = prepare(script, "import os; os.getenv('CACHE')").warm()
-    assert (status, output) == (0, "ran\n")
-    assert errors.count("the script sets CACHE, but library has read it already") == 1
+    scene = prepare(f"{script}\nimport torch._dynamo, library\nprint(os.getenv('CACHE'))", first=("torch._dynamo",))
+    status, output, errors = scene.warm()
+    assert (status, output) == (0, "ran\n2\n") and errors.count("\n") == 1
+    assert "the script changes CACHE before it imports torch._dynamo, which was loaded without that" in errors
 
 
 @pytest.mark.parametrize("target", ["code/train.py", "missing.py", "code"])

@@ -8,16 +8,7 @@ option -W loads _warm_variables.py.
 
 If the start-up code or the early imports could give the script another result than a cold start, this process replaces
 itself with a cold worker. It keeps its id, so the agent need not know. This file does not import the package, which the
-script may lack.
-
-A worker starts cold in these cases:
-
-- The file of an imported module has changed.
-- A module of warm_imports cannot be imported, or reads a variable of the round. LOCAL_RANK is known early, and
-  Lightning gets its rank when the round begins.
-- The start-up code reads a variable of the round, or iterates over the environment.
-- The script sets a variable before an import that reads or changes it. os.environ.setdefault() counts too.
-- The script reads a variable before an import that changes it.
+script may lack. docs/reference/workers.md lists the causes of a cold start.
 """
 
 from __future__ import annotations
@@ -33,6 +24,7 @@ import io
 import itertools
 import json
 import os
+import re
 import runpy
 import select
 import signal
@@ -40,10 +32,9 @@ import socket
 import sys
 import threading
 import time
-import traceback
 import types
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, NoReturn
 
 if TYPE_CHECKING:
@@ -51,18 +42,20 @@ if TYPE_CHECKING:
 
 READY_NAME = b"rallypoint-warm"  # in ps and top, from the end of the imports until the round
 # Optimizers and DDP import the last one, which takes longer than torch itself. PyTorch 1.13 lacks it.
-TORCH_MODULES = ("torch", "torch.distributed", "torch._dynamo")
+TORCH_MODULES = ("torch", "torch._dynamo")
+# The agent sets these for each round, so no early import can have seen them. PyTorch's native code reads none of them
+# while it is loaded. Any other late variable costs a cold start, and no wrong result.
+_ROUND_VARIABLES = re.compile(
+    r"(GROUP_|ROLE_)?(RANK|WORLD_SIZE)|ROLE_NAME|MASTER_(ADDR|PORT)|(TORCHELASTIC|RALLYPOINT)_\w+|TORCHFT_LIGHTHOUSE"
+    r"|(TORCH_)?NCCL_ASYNC_ERROR_HANDLING|GLOO_ENABLE_(STORE_V2_API|RANK_AS_SEQUENCE_NUMBER)|TORCH_GLOO_LAZY_INIT"
+)
 _PR_SET_PDEATHSIG, _PR_SET_NAME, _PR_GET_NAME = 1, 15, 16
-# Native code reads these when it is loaded, and Python does not see that.
-_NATIVE_PREFIXES = ("OMP_", "GOMP_", "KMP_", "MKL_", "OPENBLAS_", "GOTO_", "BLIS_", "ATEN_", "TORCH_CPP_")
-_NATIVE_NAMES = ("TORCH_DISTRIBUTED_DEBUG", "PYTORCH_CUDA_ALLOC_CONF", "PYTORCH_HIP_ALLOC_CONF", "PYTORCH_ALLOC_CONF")
-# The driver reads these at its first call. Torch makes none while it is imported, but other modules do.
-_DEVICE_NAMES = ("CUDA_VISIBLE_DEVICES", "CUDA_DEVICE_ORDER", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES")
 # Lightning reads RANK while it is imported, but only to set one attribute. A worker sets that again and stays warm.
 _LIGHTNING_PACKAGES = ("lightning.", "pytorch_lightning.", "lightning_fabric.", "rallypoint.lightning.")
 _LIGHTNING_RANK_MODULES = ("lightning.fabric.utilities.rank_zero", "lightning_fabric.utilities.rank_zero")
 _CLOSE_SECONDS_MAX = 2.0  # Another thread may hold the lock of a file for ever.
 _RERUN_SECONDS_MAX = 60.0  # A script that has run for longer is past its first lines.
+_ADVICE = "give torchrun that value in its environment"
 _START_UP_CODE = "sitecustomize, usercustomize or a .pth file"
 _VARIABLES_MODULE = "_warm_variables"
 _PROBE = os.path.join(os.path.dirname(__file__), "_probe")
@@ -80,6 +73,15 @@ def _identity(path: str) -> tuple[int, int, int] | None:
     return status.st_ino, status.st_size, status.st_mtime_ns
 
 
+def _files_of(modules: set[str]) -> dict[str, tuple[int, int, int] | None]:
+    files = {}
+    for name in modules:
+        with contextlib.suppress(AttributeError, TypeError):  # A lazy module would load itself for getattr().
+            if isinstance(path := object.__getattribute__(sys.modules[name], "__dict__").get("__file__"), str):
+                files[path] = _identity(path)
+    return files
+
+
 def _children() -> set[str]:
     found: set[str] = set()
     with contextlib.suppress(OSError):
@@ -95,231 +97,155 @@ def _has_had_group() -> bool:
     return backend not in (None, "undefined")
 
 
-def _native_environment() -> set[bytes]:
-    """Returns the entries NAME=VALUE of the C library. os.environ lacks the changes that native code makes."""
-    entries = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.CDLL(None), "environ")
-    return set(itertools.takewhile(bool, map(entries.__getitem__, itertools.count()))) if entries else set()
+def _native_environment() -> dict[str, str]:
+    """Returns the variables of the C library. os.environ lacks the changes that native code and os.putenv() make."""
+    array = ctypes.POINTER(ctypes.c_char_p).in_dll(ctypes.CDLL(None), "environ")
+    entries = itertools.takewhile(bool, map(array.__getitem__, itertools.count())) if array else ()
+    return {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries)}
+
+
+def _differences(old: dict[str, str], new: dict[str, str]) -> dict[str, str | None]:
+    """Returns the changes that turn `old` into `new`. None removes a variable."""
+    return {name: new.get(name) for name in sorted({*old, *new}) if old.get(name) != new.get(name)}
+
+
+def _apply(changes: dict[str, str | None]) -> None:
+    for name, value in changes.items():
+        os.environ[name] = value or ""  # If only the C library has a variable, os.environ cannot remove it.
+        if value is None:
+            del os.environ[name]
+
+
+def _observe(owner: object, name: str, observer: Callable[..., None]) -> Callable[[], None]:
+    """Calls the observer before each call of a module's function, with its arguments. Returns what ends that."""
+    function = getattr(owner, name)
+
+    def hook(*arguments: Any, **named: Any) -> Any:
+        with contextlib.suppress(TypeError, ValueError, ImportError):  # The function reports wrong arguments itself.
+            observer(*arguments, **named)
+        try:
+            return function(*arguments, **named)
+        except BaseException as error:
+            error.__traceback__ = error.__traceback__ and error.__traceback__.tb_next  # without this frame
+            raise
+
+    # A warning skips frames with this file name, so a deprecated module still blames the one that imports it.
+    hook.__code__ = hook.__code__.replace(co_filename="<frozen importlib._bootstrap>")
+    setattr(owner, name, hook)
+    return lambda: setattr(owner, name, function) if getattr(owner, name) is hook else None
 
 
 def _lightning_rank_modules() -> list[Any]:
     return [sys.modules[name] for name in _LIGHTNING_RANK_MODULES if name in sys.modules]
 
 
-class Imports:
-    """Imports modules, and remembers the variables and files on which the result depends."""
-
-    def __init__(self, watch: Callable[[], Uses]) -> None:
-        self.failure: str | None = None
-        self.writers: dict[str, str] = {}  # variable -> the named module whose import first set or removed it
-        self._watch = watch
-        self._readers: dict[str, list[str]] = {}  # variable -> the named modules whose imports read it
-        self._rank_readers: list[str] = []  # those that read RANK only for Lightning's attribute
-        self._modules: dict[str, str] = {}  # module -> the named module whose import loaded it
-        self._needed: set[str] = set()  # named modules that a cold worker would have by now
-        self._early: set[str] = set()  # all modules that the interpreter had before the script
-        self._files: dict[str, tuple[int, int, int] | None] = {}
-        self._note_files(set(sys.modules) - {"__main__"})  # of the start-up code
-
-    def add(self, name: str) -> None:
-        known, native = set(sys.modules), _native_environment()
-        uses = self._watch()
-        try:
-            importlib.import_module(name)
-        except BaseException as error:  # noqa: BLE001 (a module may also call sys.exit)
-            self.failure = f"the import of {name} failed ({type(error).__name__}: {error}); check warm_imports"
-        finally:
-            uses.stop()
-        if f"{name}.".startswith(_LIGHTNING_PACKAGES) and uses.read.get("RANK") == {"_get_rank"}:
-            del uses.read["RANK"]
-            self._rank_readers.append(name)
-            for module in _lightning_rank_modules():  # An import that uses the rank then fails, and the start is cold.
-                vars(module.rank_zero_only).pop("rank", None)
-        changed = {os.fsdecode(entry.partition(b"=")[0]) for entry in native ^ _native_environment()}
-        # Native code may have read what it has changed.
-        for variable in {*uses.read, *(changed - uses.written), *(() if name in TORCH_MODULES else _DEVICE_NAMES)}:
-            self._readers.setdefault(variable, []).append(name)
-        for variable in uses.written:
-            self.writers.setdefault(variable, name)
-        loaded = set(sys.modules) - known - {"__mp_main__"}
-        self._modules.update(dict.fromkeys(loaded, name))
-        self._note_files(loaded)
-
-    def _note_files(self, modules: set[str]) -> None:
-        self._early |= modules
-        for name in modules:
-            if isinstance(path := _names_of(sys.modules[name]).get("__file__"), str):
-                self._files[path] = _identity(path)
-
-    def renew_rank(self) -> None:
-        """Call it when the environment has the round's variables."""
-        for module in _lightning_rank_modules() if self._rank_readers else ():
-            module.rank_zero_only.rank = module._get_rank() or 0
-        self._readers.setdefault("RANK", []).extend(self._rank_readers)  # The script may still change the variable.
-
-    def readers_of(self, variable: str) -> list[str]:
-        is_native = variable.startswith(_NATIVE_PREFIXES) or variable in _NATIVE_NAMES
-        return ["torch"] if is_native else self._readers.get(variable, [])
-
-    def changed_file(self) -> str | None:
-        return next((path for path, identity in self._files.items() if _identity(path) != identity), None)
-
-    def would_be_loaded(self, module: str) -> bool:
-        """Guesses from the running code and its global names whether a cold worker would have the module by now."""
-        if module in self._needed:
-            return True
-        values: list[object] = []
-        frame: types.FrameType | None = sys._getframe()
-        is_called_by_script = False  # Frames further out, as of torch's decorator @record, did not make this call.
-        while frame is not None:
-            name = str(frame.f_globals.get("__name__"))
-            if name in self._modules and not is_called_by_script:
-                return True  # An imported library uses the variable for itself.
-            if name not in self._early and frame.f_globals is not globals():
-                is_called_by_script = is_called_by_script or name.partition(".")[0] not in self._early
-                values += frame.f_globals.values()
-            frame = frame.f_back
-        self._needed.update(named for named in set(self._modules.values()) if _is_among(named, values))
-        if module in self._needed or self._has_user(module):
-            self._needed.add(module)
-        return module in self._needed
-
-    def _has_user(self, module: str) -> bool:
-        """True if a module that the script has imported uses this one, as Transformers uses torch._dynamo."""
-        own = module.partition(".")[0]  # Its parents refer to it in any case.
-        for name, other in reversed([*sys.modules.items()]):
-            is_imported = name not in self._early or self._modules.get(name) in self._needed
-            if is_imported and name.partition(".")[0] != own and _is_among(module, [*_names_of(other).values()]):
-                return True
-        return False
-
-
-def _names_of(module: object) -> dict[str, Any]:
-    """A lazy module would load itself for an ordinary look-up."""
-    try:
-        return dict(object.__getattribute__(module, "__dict__"))
-    except (AttributeError, TypeError):
-        return {}
-
-
-def _is_among(module: str, values: list[object]) -> bool:
-    """True if one of the values is the module, or comes from it."""
-    for value in values:
-        if issubclass(kind := type(value), types.ModuleType):
-            origin = object.__getattribute__(value, "__dict__").get("__name__")
-        elif issubclass(kind, type):
-            origin = type.__getattribute__(value, "__dict__").get("__module__")
-        else:
-            origin = getattr(value if kind is types.FunctionType else kind, "__module__", "")
-        if isinstance(origin, str) and f"{origin}.".startswith(module + "."):
-            return True
-    return False
-
-
-def _is_undone_later() -> bool:
-    """Hugging Face's Accelerate removes all variables for a moment, to learn the defaults of its options."""
-    frames = (frame for frame, _ in traceback.walk_stack(sys._getframe()))
-    places = ((frame.f_globals.get("__name__"), frame.f_code.co_name) for frame in frames)
-    return ("accelerate.utils.environment", "clear_environment") in places
-
-
 class EnvironmentGuard:
-    """A script may set OMP_NUM_THREADS or the like before it imports torch. In a warm worker that is too late.
+    """Reports each change of the environment that comes before an early import would have run in a cold worker.
 
-    It may also ask for a variable that an import sets, as setdefault() does, and would get the import's value.
+    Python cannot see which variables native code reads while it is loaded, so all variables count. The guard notes what
+    each early module imports. From that and from the script's imports, it knows which modules a cold worker would have
+    by now. An import that it does not see only makes it report for longer.
+
+    The guard undoes two effects of torch's own imports, and repeats them when the script imports the module. They set
+    variables, and torch._dynamo replaces torch.manual_seed() with a function that imports torch._dynamo.
     """
 
-    def __init__(self, imports: Imports, initial: dict[str, str], start_cold: Callable[[str], NoReturn]) -> None:
-        """`initial` is the environment with which the script of a cold worker begins."""
-        self._imports, self._start_cold = imports, start_cold
-        self._pid, self._children, self._deadline = os.getpid(), _children(), time.monotonic() + _RERUN_SECONDS_MAX
-        self._warned: set[str] = set()
-        # What a cold worker has in place of the imports' values. An entry goes when the script sets the variable.
-        self._replaced = {
-            name: initial.get(name) for name in imports.writers if initial.get(name) != os.environ.get(name)
-        }
-        self._get = type(os.environ).__getitem__
-        self._copier: tuple[object, int] | None = None  # the instruction that has last asked for the keys
+    def __init__(self) -> None:
+        self._imports: dict[str, set[str]] = {}  # early module -> the modules that it imported while it was loaded
+        self._effects: dict[str, dict[str, str | None]] = {}  # named module -> the changes that its import made
+        self._patches: list[tuple[str, object, object]] = []  # a name in torch, and its old and new function
+        self._reached: set[str] = set()  # modules that a cold worker would have by now
+        self._expected: tuple[dict[str, str], dict[str, str]] = {}, {}  # of the C library and of os.environ
+        self._report: Callable[[str, str | None], None] | None = None  # None while changes are not reported
+        self._is_loading = False  # An early import is running.
+        self._hooks: list[Callable[[], None]] = []
 
-    def install(self) -> None:
-        get, get_keys, put, unset = self._get, type(os.environ).keys, os.putenv, os.unsetenv
-        replaced = frozenset(self._replaced)
-
-        def getitem(environment: Any, key: Any) -> Any:
-            # torch.compile traces this function, so other variables must take a plain path.
-            name = key if isinstance(key, str) else os.fsdecode(key)
-            if name not in replaced or not self._is_hidden(name, sys._getframe(1)):
-                return get(environment, key)
-            if (value := self._replaced.get(name)) is None:
-                raise KeyError(key)
-            return value if isinstance(key, str) else os.fsencode(value)
-
-        def keys(environment: Any) -> Any:
-            self._copier = sys._getframe(1).f_code, sys._getframe(1).f_lasti
-            return get_keys(environment)
-
-        def putenv(key: Any, value: Any, /) -> None:
-            self._check_write(os.fsdecode(key), os.fsdecode(value))
-            put(key, value)
-
-        def unsetenv(key: Any, /) -> None:
-            self._check_write(os.fsdecode(key), None)
-            unset(key)
-
-        vars(os).update(putenv=putenv, unsetenv=unsetenv)  # os.environ calls these.
-        for hook, name in ((getitem, "__getitem__"), (keys, "keys")) if replaced else ():
-            setattr(type(os.environ), name, hook)
-
-    def _is_hidden(self, name: str, caller: types.FrameType) -> bool:
-        """Returns whether this read must not get the value of the import."""
-        function, writer = caller.f_code.co_name, self._imports.writers[name]
-        is_pass = function == "__iter__" or (caller.f_code, caller.f_lasti) == self._copier  # as for a log
-        if name not in self._replaced or os.getpid() != self._pid or is_pass:
-            return False
-        if _is_undone_later() or self._imports.would_be_loaded(writer):
-            return False
-        is_default = function == "__contains__" and caller.f_back and caller.f_back.f_code.co_name == "setdefault"
-        if not is_default or self._replaced[name] is not None:  # Otherwise the write that follows decides.
-            self._object(name, f"reads {name}", writer, "changed")
-        # The guess may be wrong, so only a caller that expects a missing variable is told of one.
-        return function in ("setdefault", "get", "__contains__")
-
-    def _check_write(self, name: str, value: str | None) -> None:
-        if os.getpid() != self._pid or _is_undone_later():
-            return
+    def load(self, module: str) -> str | None:
+        """Imports the module as if no other had come before. Returns a variable that it has changed and must not."""
+        before, known = _native_environment(), set(sys.modules)
+        torch = getattr(sys.modules.get("torch"), "__dict__", {})
+        functions = {name: value for name, value in torch.items() if callable(value) and module in TORCH_MODULES}
+        changed: list[str] = []
+        self._is_loading = True
+        self.start(lambda variable, _: changed.append(variable))
         try:
-            is_new = self._get(os.environ, name) != value
-        except KeyError:
-            is_new = value is not None
-        writer = self._imports.writers.get(name)
-        users = [(reader, "read") for reader in self._imports.readers_of(name) if is_new or name in self._replaced]
-        if writer and is_new:  # In a cold worker, the import would overwrite the script's value.
-            users.append((writer, "changed"))
-        for module, use in users:
-            if name not in self._warned and not self._imports.would_be_loaded(module):
-                self._object(name, f"sets {name}", module, use)
-        self._replaced.pop(name, None)
+            importlib.import_module(module)
+        finally:
+            self._stop()
+            self._is_loading = False
+        self._imports.update({name: self._imports.get(name, set()) for name in {module, *sys.modules.keys() - known}})
+        effects = self._effects[module] = self._changes()
+        _apply(_differences(_native_environment(), before))
+        self._patches += [(key, old, torch[key]) for key, old in functions.items() if torch.get(key, old) is not old]
+        torch.update({key: old for key, old, new in self._patches if torch.get(key) is new})
+        # A cold worker may load torch before or after another module's change. Torch's own modules have a fixed order.
+        return None if module in TORCH_MODULES else next(iter([*changed, *effects]), None)
 
-    def _object(self, name: str, action: str, module: str, use: str) -> None:
-        """Starts cold if that is still possible, and warns otherwise."""
-        if name in self._warned:
+    def start(self, report: Callable[[str, str | None], None]) -> None:
+        """`report` gets the variable and None before a write. At an import, it gets all changed ones and the module."""
+        self._reached, self._report, self._expected = set(), report, (_native_environment(), dict(os.environ))
+        self._hooks = [
+            _observe(builtins, "__import__", self._note_statement),
+            _observe(importlib, "import_module", self._note_import),
+            _observe(os, "putenv", self._note_write),  # os.environ calls these two.
+            _observe(os, "unsetenv", self._note_write),
+        ]
+
+    def _stop(self) -> None:
+        self._report = None
+        while self._hooks:
+            self._hooks.pop()()
+
+    def missing(self) -> str | None:
+        """Returns the first named module that a cold worker would not have yet."""
+        return next((module for module in self._effects if module not in self._reached), None)
+
+    def _changes(self) -> dict[str, str | None]:
+        native, mapping = self._expected
+        return {**_differences(mapping, dict(os.environ)), **_differences(native, _native_environment())}
+
+    def _note_write(self, key: str | bytes, value: str | bytes | None = None) -> None:
+        name, text = os.fsdecode(key), None if value is None else os.fsdecode(value)
+        if self._report and (self._is_loading or self.missing()) and self._expected[0].get(name) != text:
+            self._report(name, None)
+
+    def _note_statement(
+        self, name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0
+    ) -> None:
+        self._note_import("." * level + name, (globals or {}).get("__package__") if level else None, fromlist or ())
+
+    def _note_import(self, name: str, package: str | None = None, members: Iterable[str] = ()) -> None:
+        if not self._report:
             return
-        advice = "set that in torchrun's environment"
-        # The script's first lines can run again, as after any restart. Its calls to other ranks cannot, and its
-        # children would run twice.
-        if not _has_had_group() and _children() <= self._children and time.monotonic() < self._deadline:
-            self._start_cold(f"it {action} before it imports {module}; {advice}")
-        self._warned.add(name)
-        print(f"rallypoint: the script {action}, but {module} has {use} it already; {advice}", file=sys.stderr)
+        name = importlib.util.resolve_name(name, package)
+        modules = {*itertools.accumulate(name.split("."), "{}.{}".format), *(f"{name}.{each}" for each in members)}
+        if self._is_loading:
+            frame = sys._getframe()
+            while frame.f_back and frame.f_code.co_name != "<module>":
+                frame = frame.f_back
+            if (importer := frame.f_globals.get("__name__", "__main__")) != "__main__":
+                self._imports.setdefault(importer, set()).update(modules)
+        new: set[str] = set()
+        while modules := (modules & self._imports.keys()) - self._reached - new:
+            new |= modules
+            modules = {module for each in modules for module in self._imports[each]}
+        if new and (not self._is_loading or new & self._effects.keys()):
+            self._reach(new, name)
+        self._reached |= new
+        if not self._is_loading and not self.missing():
+            self._stop()
 
-
-def _end_start_up() -> Uses | None:
-    """Returns what .pth files, sitecustomize and usercustomize have used, or None if nothing has watched them."""
-    uses: Uses | None = getattr(sys.modules.get(_VARIABLES_MODULE), "START_UP", None)
-    if uses:
-        uses.stop()
-    filters: Any = warnings.filters
-    filters[:] = [each for each in filters if each[2].__module__ != _VARIABLES_MODULE]
-    return uses
+    def _reach(self, modules: set[str], name: str) -> None:
+        """The import of `name` would now load these early modules in a cold worker."""
+        report, self._report, changes = self._report, None, self._changes()
+        if report and changes:
+            report(", ".join(changes), name)
+        for module in filter(modules.__contains__, self._effects):
+            _apply({key: value for key, value in self._effects[module].items() if key not in changes})
+        if "torch._dynamo" in modules:
+            torch = vars(sys.modules["torch"])
+            torch.update({key: new for key, old, new in self._patches if torch.get(key) is old})
+        self._report, self._expected = report, (_native_environment(), dict(os.environ))
 
 
 class Worker:
@@ -329,11 +255,17 @@ class Worker:
         self._module = arguments[1] if arguments[0] == "-m" else None
         self._working_folder = os.getcwd()
         self._script = os.path.join(self._working_folder, arguments[0])
-        self._start_up = _end_start_up()
-        # With this one a cold worker starts, as far as it is known. The start-up code then changes it to the next.
+        # What .pth files, sitecustomize and usercustomize have used, or None if nothing has watched them.
+        self._start_up: Uses | None = getattr(sys.modules.get(_VARIABLES_MODULE), "START_UP", None)
+        if self._start_up:
+            self._start_up.stop()
+        vars(warnings)["filters"][:] = [each for each in warnings.filters if each[2].__module__ != _VARIABLES_MODULE]
+        # With this one a cold worker starts, as far as it is known.
         self._environment = self._start_up.before if self._start_up else {}
-        self._initial = dict(os.environ)
-        self._imports = Imports(lambda: sys.modules[_VARIABLES_MODULE].Uses())
+        self._guard = EnvironmentGuard()
+        self._failure: str | None = None  # why an early import is of no use
+        self._users: dict[str, str] = {}  # variable -> the first named module whose Python code used it
+        self._files = _files_of(set(sys.modules) - {"__main__"})  # of the start-up code, and then of the imports
         self._folder = self._script_folder()
         sys.argv = ["-m", *arguments[2:]] if self._module else list(arguments)
         vars(sys)["orig_argv"] = list(self._command)
@@ -355,32 +287,48 @@ class Worker:
 
     def prepare(self, modules: list[str], has_round: Callable[[], bool]) -> None:
         """Imports the modules. Once the round has come, the script itself imports those that it needs."""
-        for name in modules:
+        for name in dict.fromkeys(modules):
             if self._will_start_cold() or has_round():
                 return
-            self._imports.add(name)
+            self._import(name)
         if not has_round():
             gc.collect()  # Otherwise the script's start pays for a full collection.
 
+    def _import(self, name: str) -> None:
+        known = set(sys.modules)
+        uses: Uses = sys.modules[_VARIABLES_MODULE].Uses()
+        try:
+            if variable := self._guard.load(name):
+                self._failure = f"the import of {name} changes {variable}; {_ADVICE}"
+        except BaseException as error:  # noqa: BLE001 (a module may also call sys.exit)
+            self._failure = f"the import of {name} failed ({type(error).__name__}: {error}); check warm_imports"
+        uses.stop()
+        if f"{name}.".startswith(_LIGHTNING_PACKAGES) and uses.read.get("RANK") == {"_get_rank"}:
+            del uses.read["RANK"]
+            for module in _lightning_rank_modules():  # An import that uses the rank then fails, and the start is cold.
+                vars(module.rank_zero_only).pop("rank", None)
+        self._users = {**dict.fromkeys([*uses.read, *uses.written], name), **self._users}
+        self._files.update(_files_of(set(sys.modules) - known - {"__mp_main__"}))
+
     def _will_start_cold(self) -> bool:
         """Further imports would then only take memory, and delay a round that comes meanwhile."""
-        if self._imports.failure or not self._start_up:
+        if self._failure or not self._start_up:
             return True
-        return self._start_up.has_listed or "RANK" in self._start_up.read or bool(self._imports.readers_of("RANK"))
+        return self._start_up.has_listed or "RANK" in self._start_up.read or "RANK" in self._users
 
     def take_round(self, environment: dict[str, str], ignored_signals: list[int]) -> None:
         """Applies the round's environment, or starts cold."""
         before, self._environment = self._environment, environment
-        changed = sorted(name for name in {*before, *environment} if before.get(name) != environment.get(name))
+        changes = _differences(before, environment)
         # Torch's agent installs handlers just before it starts workers, so they inherit fewer ignored signals.
         for number in _IGNORED_AT_START - {*ignored_signals, signal.SIGPIPE, signal.SIGXFSZ}:
             if signal.getsignal(number) == signal.SIG_IGN:
                 signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
-        if self._imports.failure:
-            self._start_cold(self._imports.failure)
+        if self._failure:
+            self._start_cold(self._failure)
         if self._start_up is None:
             self._start_cold(f"this Python does not show which variables {_START_UP_CODE} reads")
-        for name in changed:
+        for name in changes:
             if "RALLYPOINT_PROBE" in environment and name in ("RALLYPOINT_PROBE", "PYTHONPATH"):
                 continue  # The probe undoes these changes.
             late = "which is known only when the round begins"
@@ -388,18 +336,17 @@ class Worker:
                 self._start_cold(f"{_START_UP_CODE} reads {name}, {late}")
             if self._start_up.has_listed:
                 self._start_cold(f"{_START_UP_CODE} goes through all variables, among them {name}, {late}")
-            for reader in self._imports.readers_of(name):
-                self._start_cold(f"the import of {reader} reads {name}, {late}")
-        if path := self._imports.changed_file() or (self._folder != self._script_folder() and self._script):
+            if name in self._users:
+                self._start_cold(f"the import of {self._users[name]} reads {name}, {late}")
+            if not _ROUND_VARIABLES.fullmatch(name):
+                self._start_cold(f"the agent has changed {name} since the early imports; {_ADVICE}")
+        files = (path for path, identity in self._files.items() if _identity(path) != identity)
+        if path := next(files, None) or (self._folder != self._script_folder() and self._script):
             self._start_cold(f"{path} has changed")
-        # In a cold worker, the start-up code and the imports come after the agent. So what they have set stays.
-        for name in set(changed) - self._start_up.written:
-            for target in (self._initial,) if name in self._imports.writers else (self._initial, os.environ):
-                if name in environment:
-                    target[name] = environment[name]
-                else:
-                    target.pop(name, None)
-        self._imports.renew_rank()
+        # In a cold worker, the start-up code comes after the agent. So what it has set stays.
+        _apply({name: value for name, value in changes.items() if name not in self._start_up.written})
+        for module in _lightning_rank_modules():
+            vars(module.rank_zero_only).setdefault("rank", module._get_rank() or 0)
         importlib.invalidate_caches()
 
     def _start_cold(self, reason: str | None) -> NoReturn:
@@ -412,7 +359,7 @@ class Worker:
     def run(self) -> None:
         code = None if self._module else self._compile()
         _arm_diagnosis()
-        EnvironmentGuard(self._imports, self._initial, self._start_cold).install()
+        self._guard_environment()
         try:
             if code is None:
                 vars(runpy)["_run_module_as_main"](self._module)  # as python -m does
@@ -430,6 +377,20 @@ class Worker:
         if status is None:
             _show(failure)
         _exit_after_failure(1 if status is None else status)
+
+    def _guard_environment(self) -> None:
+        pid, children, deadline = os.getpid(), _children(), time.monotonic() + _RERUN_SECONDS_MAX
+
+        def report(variables: str, module: str | None) -> None:
+            reason = f"changes {variables} before it imports {module or self._guard.missing()}"
+            # The script's first lines can run again, as after any restart. Its calls to other ranks cannot, and its
+            # children would run twice.
+            if os.getpid() == pid and not _has_had_group() and _children() <= children and time.monotonic() < deadline:
+                self._start_cold(f"it {reason}; {_ADVICE}")
+            if module:
+                print(f"rallypoint: the script {reason}, which was loaded without that; {_ADVICE}", file=sys.stderr)
+
+        self._guard.start(report)
 
     def _compile(self) -> types.CodeType:
         try:
