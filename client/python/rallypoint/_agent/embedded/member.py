@@ -61,7 +61,7 @@ def _command(own: Host, hosts: list[Host], data_dir: str) -> list[str]:
         f"--data-dir={data_dir}",
         f"--listen-client-urls=http://{own.listener}",
         f"--advertise-client-urls=http://{own}",
-        *(peers if len(hosts) > 1 else []),
+        *(peers if len(hosts) > 1 else ["--listen-peer-urls="]),
     ]
 
 
