@@ -72,6 +72,10 @@ class MovingJob(Training):
     def drain(self, node: str, is_drained: bool = True) -> None:
         self.client.call("/rallypoint.v1.Drains/Set", {"nodes": [node], "drained": is_drained})
 
+    def would_save(self, node: str) -> bool:
+        plan = self.client.call("/rallypoint.v1.Drains/Preview", {"nodes": [node]})
+        return bool(next(use for use in plan["uses"] if use["run"] == self.run)["saves"])
+
     def end_at(self, step: int) -> None:
         (self.directory / "last.new").write_text(str(step))
         (self.directory / "last.new").rename(self.directory / "last")

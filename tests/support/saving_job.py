@@ -24,6 +24,10 @@ class SavingJob(ScriptedJob):
         after_round = self.round if agent in self.first_ranks else 0
         return self.ask("join", node=node, config=self.config, after_round=after_round, agrees_on_saves=self.agrees)
 
+    def report_ability(self, *agents: str) -> None:
+        for agent in agents:
+            self.ask("can-save", node=agent, round=self.round)
+
     def state_of(self, agent: str) -> str:
         members = self.ask("describe", brief=True, node=agent).get("members", [{}])
         return str(members[0].get("state", ""))
@@ -53,10 +57,11 @@ class SavingJob(ScriptedJob):
             assert refusal and "is over" in error.message
         return save
 
-    def confirm(self, save: int, **fields: bool) -> None:
+    def confirm(self, save: int, failure: str | None = None, **fields: bool) -> None:
         def confirm_on(agent: str) -> None:
             try:
-                assert self.ask("confirm", node=agent, round=self.round, save=save, **fields) == {}
+                answer = self.ask("confirm", node=agent, round=self.round, save=save, **fields)
+                assert answer == ({"failure": failure} if failure else {})
             except RallyError as error:
                 assert "is over" in error.message  # The job moves.
 

@@ -3,7 +3,7 @@
 It appends its events to FOLDER/events, and ends after STEPS or when FOLDER/last names its step.
 
 STYLE  saved     It calls should_save() and saved(), and has a handler for SIGTERM that does not end it.
-       next      It leaves the confirmation to the next call.
+       next      It never calls saved().
        exit      It exits with 0 after a save.
        stuck     Rank 0 never ends its first save.
        mixed     Only rank 0 calls saved(), so the others wait for it in their next step.

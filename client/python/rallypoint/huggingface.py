@@ -4,7 +4,7 @@
     trainer.train(resume_from_checkpoint=get_last_checkpoint(args.output_dir))
 
 The Trainer writes the checkpoint itself, after the evaluation that is due at that step. Other callbacks may add to it
-in on_save(), so the save is confirmed only at the next event.
+or upload it in on_save(), so the save is confirmed only at the next event, when their work has ended.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
+from ._save_work import SaveWork
 from ._worker.save_point import POINT, VARIABLE, log
 
 # With an import statement, the type checks of every user of this package would need Transformers.
@@ -31,7 +32,9 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
     def __init__(self) -> None:
         self._is_active = VARIABLE in os.environ
         self._saved_step = 0
-        self._must_confirm = False
+        self._work = SaveWork()
+        self._is_saving = False  # for a planned save
+        self._always_pushed = False  # the script's own setting during that save
         self._was_finished = False  # The training was resumed from its last step.
 
     def on_init_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
@@ -49,7 +52,7 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
             POINT.connect()
 
     def on_step_begin(self, args: Any, state: Any, control: Any, optimizer: Any = None, **_: Any) -> None:
-        self._confirm()
+        self._end_save(args, state)
         # If max_steps lies within an epoch, the Trainer makes one more step. No callback can skip it.
         if self._was_finished:
             for group in optimizer.param_groups:
@@ -61,33 +64,49 @@ class PlannedMoves(_Callback):  # type: ignore[misc]
             control.should_save = control.should_evaluate = control.should_log = False
         elif state.epoch % 1 and not control.should_training_stop:  # Otherwise on_epoch_end() follows.
             self._offer_save(args, state, control)
+        self._follow_save(control)
 
     def on_epoch_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._confirm()
+        self._end_save(args, state)
         if self._was_finished:
             control.should_save = False
         elif state.global_step != self._saved_step:  # The Trainer would write over its only checkpoint.
             self._offer_save(args, state, control)
+        self._follow_save(control)
 
     def _offer_save(self, args: Any, state: Any, control: Any) -> None:
         # With this strategy, the result of an evaluation overrides control.should_save.
         is_overridden = control.should_evaluate and args.save_strategy == "best"
         if self._is_active and not is_overridden and POINT.should_save():
-            control.should_save = True
+            control.should_save = self._is_saving = True
+            # The Trainer would skip the upload of this checkpoint while an earlier one lasts.
+            self._always_pushed, args.hub_always_push = args.hub_always_push, True
+
+    def _follow_save(self, control: Any) -> None:
+        if self._is_active and control.should_save:
+            self._work.begin()
+
+    def on_evaluate(self, args: Any, state: Any, control: Any, **_: Any) -> None:
+        self._work.forget_results()  # A failed task of the evaluation says nothing about the checkpoint.
 
     def on_save(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._saved_step, self._must_confirm = state.global_step, True
+        self._saved_step = state.global_step
 
     def on_epoch_begin(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._confirm()
+        self._end_save(args, state)
 
     def on_train_end(self, args: Any, state: Any, control: Any, **_: Any) -> None:
-        self._confirm()
+        self._end_save(args, state)
 
-    def _confirm(self) -> None:
-        if self._must_confirm:
-            self._must_confirm = False
-            POINT.saved_when_written()
+    def _end_save(self, args: Any, state: Any) -> None:
+        if self._is_saving:
+            self._is_saving, args.hub_always_push = False, self._always_pushed
+            is_written = self._saved_step == state.global_step
+            if failure := self._work.wait() if is_written else "another callback has prevented the checkpoint":
+                POINT.save_failed(failure)
+            else:
+                POINT.saved()
+        self._work.end()
 
 
 def _set_aside_incomplete(output: Path) -> None:

@@ -146,7 +146,7 @@ class Job:
         """Returns True on all workers at the same call if the job is about to move, or `rallypoint job save` asks.
 
         Every worker calls it once per step. An ordinary call makes no request. After True, write the checkpoint
-        completely, and then call saved(). Otherwise the next call confirms the save, and a move discards that step.
+        completely, and then call saved(). Otherwise the save is not confirmed, and a move waits for the next call.
         """
         return POINT.should_save()
 

@@ -19,10 +19,13 @@ import sys
 import time
 from typing import Any
 
+from ._save_work import SaveWork
 from ._worker.deferral import DEFERRAL, Mode
 from ._worker.save_point import POINT, VARIABLE, log
 
 _METRICS_KEY = "rallypoint_callback_metrics"
+_PACKAGES = ("lightning", "lightning_fabric", "pytorch_lightning")
+_TEMPORARY = "planned.incomplete"
 _VALIDATION_SECONDS = 5.0  # Slurm and Kubernetes kill 30 s after their signal by default.
 
 
@@ -97,7 +100,7 @@ class _Sigterm:
 def _saves_on_exception(callback: Any) -> bool:
     """Any such hook of the script may save."""
     module = getattr(callback.on_exception, "__module__", "")
-    is_own = module.partition(".")[0] not in ("lightning", "pytorch_lightning", "rallypoint")
+    is_own = module.partition(".")[0] not in (*_PACKAGES, "rallypoint")
     return is_own or module.endswith(".on_exception_checkpoint") or getattr(callback, "save_on_exception", False)
 
 
@@ -111,6 +114,7 @@ class _Saver:
         self._step_before_batch = 0
         self._has_stepped = False  # The last batch made an optimizer step, which has not offered its save yet.
         self._is_saving = False
+        self._work = SaveWork()
         self._resumed_metrics: dict[str, Any] = {}
 
     def _find_model_checkpoint(self) -> Any:
@@ -131,8 +135,13 @@ class _Saver:
         PlannedMoves is none itself, because it would displace the Trainer's default ModelCheckpoint.
         """
         callback = self._lightning.callbacks.Checkpoint()
-        vars(callback).update({name: getattr(self, name) for name in dir(self) if name.startswith("on_")})
+        vars(callback).update({name: getattr(self, name) for name in dir(self) if name.startswith(("on_", "state_"))})
         return callback
+
+    def state_dict(self) -> dict[str, Any]:
+        """Each save calls this before the hooks of any callback."""
+        self._work.begin()
+        return {}
 
     def on_save_checkpoint(self, trainer: Any, pl_module: Any, checkpoint: dict[str, Any]) -> None:
         """Lightning does not save the metrics, and EarlyStopping raises if it misses its own after a restart."""
@@ -158,6 +167,7 @@ class _Saver:
         self._step_before_batch = self._trainer.global_step
 
     def on_train_batch_end(self, *_: Any) -> None:
+        self._work.end()
         loop = self._trainer.fit_loop
         self._has_stepped = self._trainer.global_step != self._step_before_batch
         if not self._is_epoch_over() and not loop.epoch_loop._should_check_val_fx(loop._data_fetcher):
@@ -167,11 +177,18 @@ class _Saver:
         self._sigterm.limit_validation()
 
     def on_validation_end(self, *_: Any) -> None:
+        self._work.end()
         if not self._is_epoch_over():
             self._offer_save()
 
     def on_train_epoch_end(self, *_: Any) -> None:
+        self._work.end()
         self._offer_save()
+
+    def on_train_end(self, *_: Any) -> None:
+        self._work.end()
+
+    on_exception = on_train_end
 
     def _is_epoch_over(self) -> bool:
         return bool(self._trainer.fit_loop.epoch_loop._is_training_done)
@@ -180,37 +197,54 @@ class _Saver:
         has_stepped, self._has_stepped = self._has_stepped, False
         if has_stepped and POINT.should_save():
             self._is_saving = True
-            self._save()
+            self._work.begin()
+            if failure := self._save():
+                POINT.save_failed(failure)
+            else:
+                POINT.saved()
+            self._work.end()
             self._is_saving = False
-            POINT.saved()
 
-    def _save(self) -> None:
-        """Writes under another name first. Lightning's own write is not atomic across file systems, or for shards."""
+    def _save(self) -> str:
+        """Returns why the save has failed, or nothing.
+
+        It writes under another name first. Lightning's own write is not atomic across file systems, or for shards.
+        """
         trainer, settings = self._trainer, self._model_checkpoint
         files, folder = importlib.import_module("fsspec.core").url_to_fs(str(settings.dirpath))
-        prefix, suffix = settings.CHECKPOINT_NAME_LAST + "-planned-", settings.FILE_EXTENSION
-        name, temporary = f"{prefix}{trainer.global_step}{suffix}", "planned.incomplete"
-        if trainer.is_global_zero and files.exists(f"{folder}/{temporary}"):
-            files.rm(f"{folder}/{temporary}", recursive=True)
+        if trainer.is_global_zero and files.exists(f"{folder}/{_TEMPORARY}"):
+            files.rm(f"{folder}/{_TEMPORARY}", recursive=True)
         trainer.strategy.barrier()
-        trainer.save_checkpoint(os.path.join(settings.dirpath, temporary), weights_only=False)
-        self._wait_for_writes()
+        trainer.save_checkpoint(os.path.join(settings.dirpath, _TEMPORARY), weights_only=False)
+        is_written = self._finish_writes()
         for logger in trainer.loggers:  # A move kills the worker.
             logger.save()
-        trainer.strategy.barrier()
-        if not trainer.is_global_zero:
-            return
+        # An upload must not delay a checkpoint that is known to be complete, because the scheduler's kill may come.
+        failure = "" if is_written else self._work.wait()
+        if not trainer.strategy.reduce_boolean_decision(not failure):
+            return failure or "the save of another rank has failed"
+        if trainer.is_global_zero:
+            self._publish(files, folder)
+        return self._work.wait() if is_written else ""
+
+    def _publish(self, files: Any, folder: str) -> None:
+        settings = self._model_checkpoint
+        prefix, suffix = settings.CHECKPOINT_NAME_LAST + "-planned-", settings.FILE_EXTENSION
+        name = f"{prefix}{self._trainer.global_step}{suffix}"
         if files.isdir(f"{folder}/{name}"):  # It is from an earlier training.
             files.rm(f"{folder}/{name}", recursive=True)
-        files.mv(f"{folder}/{temporary}", f"{folder}/{name}", recursive=True)
+        files.mv(f"{folder}/{_TEMPORARY}", f"{folder}/{name}", recursive=True)
         for path in files.ls(folder, detail=False):
             other = os.path.basename(path)
             if other != name and re.fullmatch(re.escape(prefix) + r"\d+" + re.escape(suffix), other):
                 files.rm(path, recursive=True)
 
-    def _wait_for_writes(self) -> None:
-        writer = self._trainer.strategy.checkpoint_io
+    def _finish_writes(self) -> bool:
+        """Returns False if the script has a CheckpointIO of its own, which may still write the file or upload it."""
+        writer, is_known = self._trainer.strategy.checkpoint_io, True
         while writer is not None:
             if isinstance(writer, self._lightning.plugins.AsyncCheckpointIO):
                 writer.teardown()  # It raises if a write has failed. The next save starts a new thread.
+            is_known = is_known and type(writer).__module__.partition(".")[0] in _PACKAGES
             writer = getattr(writer, "checkpoint_io", None)
+        return is_known

@@ -157,15 +157,16 @@ def run_save(core: ScriptedCore, saved: Any = SAVED, agreement: Any = None, conf
     core.run(1, lambda task: answers[task.method if isinstance(task, Call) else type(task).__name__])
 
 
-@pytest.mark.parametrize("is_assumed", [False, True])
-def test_the_log_and_the_cluster_learn_that_a_save_is_only_assumed(is_assumed: bool) -> None:
-    core = ScriptedCore()
-    run_save(core, SAVED._replace(is_assumed=is_assumed), confirmation={"failure": ""})
-    assert core.of_kind(Call)[-1].request["is_assumed"] == ("job.saved()" in core.log) == is_assumed
+@pytest.mark.parametrize("failure", ["", "the save is not confirmed"])
+def test_the_log_and_the_cluster_learn_that_a_save_is_not_confirmed(failure: str) -> None:
+    core, flag = ScriptedCore(), bool(failure)
+    run_save(core, SAVED._replace(is_unconfirmed=flag, has_busy_writers=flag), confirmation={"failure": failure})
+    request = core.of_kind(Call)[-1].request
+    assert request["is_assumed"] == request["has_quiet_thread"] == ("has not called job.saved()" in core.log) == flag
     assert core.of_kind(effects.ResumeWorkers) and not core.state.save.under_way
 
 
-def test_a_save_that_replaces_an_assumed_one_is_under_way_at_once() -> None:
+def test_a_save_that_replaces_an_unconfirmed_one_is_under_way_at_once() -> None:
     core = ScriptedCore()
     run_save(core)
     core.post(events.Done(core.tasks[0], {"failure": "", "next_save": 2}))

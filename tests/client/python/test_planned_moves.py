@@ -14,12 +14,14 @@ import pytest
 import rallypoint
 from cluster import wait_for
 from moving_job import MovingJob
+from rallypoint._agent import saves
+from rallypoint._agent.core.values import UNIMPLEMENTED
 from rallypoint._agent.processes import descendants
-from rallypoint._agent.save_links import Refusal, SaveLinks
+from rallypoint._agent.save_links import SaveLinks
 from rallypoint._worker.save_point import VARIABLE, SavePoint
 from training import PYTHON, command_line
 
-ASSUMED = "the save is assumed, because a worker did not call job.saved()"
+UNCONFIRMED = "the save is not confirmed, because a worker did not call job.saved()"
 Start = Callable[..., MovingJob]
 
 
@@ -94,7 +96,8 @@ def test_a_signal_to_every_process_of_a_node_loses_no_step(start: Start, names: 
         os.kill(pid, signal.SIGTERM)
     for name in names:
         job.agents[name].wait(60)
-    assert job.causes()[0].endswith("was told to stop; " + ("all workers saved first" if style == "saved" else ASSUMED))
+    outcome = "all workers saved first" if style == "saved" else UNCONFIRMED
+    assert job.causes()[0].endswith(f"was told to stop; {outcome}")
     assert job.steps_of("saved", 1) == [int((job.directory / "checkpoint").read_text())] * 2
     assert len(job.events("signal")) == (2 if style == "saved" else 0)
 
@@ -112,11 +115,27 @@ def test_a_script_saves_although_its_shell_ends_before_the_agent_has_the_signal(
     assert "agent has ended during a planned save" not in job.output()
 
 
-def test_the_next_call_confirms_the_save_for_a_resize(start: Start) -> None:
+def test_an_unconfirmed_save_fails_but_a_resize_goes_ahead(start: Start) -> None:
     job = start("1:2", "a", style="next", conf="last_call_timeout=0")
+    run = job.save()
+    assert (run["save"]["phase"], run["save"]["saved_number"], run["save_failure"]) == ("CALLED_OFF", 0, UNCONFIRMED)
     job.start_agent("b")
     check_move(job, 1, savers=1, workers=2)
-    assert job.causes() == [f"the job grows by node b; {ASSUMED}"]
+    assert job.causes() == [f"the job grows by node b; {UNCONFIRMED}"]
+    assert "saved" not in job.output().replace("saved()", "")
+
+
+@pytest.mark.parametrize("style", ["next", "none"])
+def test_a_drain_knows_whether_the_workers_of_the_round_can_save(start: Start, style: str) -> None:
+    job = start("1", "ab", workers=2, style=style)
+    for round_number in (1, 2):
+        job.wait_for_steps(round_number, 2)
+        node = seated_node(job, round_number, 0)
+        if style == "none":
+            assert not job.would_save(node)
+        else:
+            wait_for("the agent's report", lambda: job.would_save(node), 30)  # noqa: B023
+        job.drain(node)
 
 
 def test_an_exit_after_a_save_does_not_finish_the_job(start: Start) -> None:
@@ -206,7 +225,7 @@ def connected(links: SaveLinks, rank: int, calls: int) -> SavePoint:
 
 def test_a_held_worker_passes_no_call_before_the_decision(links: SaveLinks) -> None:
     slow, _ = connected(links, 0, 3), connected(links, 1, 5)
-    assert links.hold(1, 10) == 5
+    assert links.hold(1, 10).calls == 5
     assert not slow.count_if_ordinary()
     answers: list[bool] = []
     thread = threading.Thread(target=lambda: answers.extend(slow.should_save() for _ in range(3)))
@@ -231,11 +250,12 @@ def test_a_failed_save_is_not_confirmed(links: SaveLinks, says_so: bool) -> None
 
     points, outcomes = [connected(links, rank, 1) for rank in (0, 1)], []
     for number in (1, 2):
-        links.release(links.hold(number, 10) + 1)
+        links.release(links.hold(number, 10).calls + 1)
         threads = [threading.Thread(target=work, args=(points[rank], (rank, number) == (1, 2))) for rank in (0, 1)]
         for thread in threads:
             thread.start()
-        outcomes.append((links.wait_until_saved(time.monotonic() + 10), links.failure()))
+        outcome = links.wait_until_saved(time.monotonic() + 10)
+        outcomes.append((outcome.have_all, outcome.failure))
         links.resume()
         for thread in threads:
             thread.join(10)
@@ -256,12 +276,27 @@ def test_a_refusal_names_the_rank_and_strangers_are_no_workers(links: SaveLinks)
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as stranger:
         stranger.connect("\0" + links.address.partition(":")[0])
         stranger.send(b"hello guess 1")
-        with pytest.raises(Refusal, match=r"rank 1 has not called job.should_save\(\)"):
-            links.check()
+        assert links.refusal() == "rank 1 has not called job.should_save()"
     connected(links, 1, 1)
     connected(links, 1, 1)
-    with pytest.raises(Refusal, match="several processes of rank 1"):
-        links.check()
+    assert links.hold(1, 10).refusal == "several processes of rank 1 call job.should_save()"
+
+
+def test_the_ability_to_save_is_reported_until_the_cluster_answers(links: SaveLinks) -> None:
+    for last in ({}, rallypoint.errors.error_of(UNIMPLEMENTED, "it needs cluster version 9")):
+        membership = mock.Mock(run="job")
+        membership.name, membership.call.side_effect = "a", [rallypoint.errors.Unavailable("away"), last]
+        thread = threading.Thread(target=saves._report_ability, args=(membership, links, 3))
+        with mock.patch.object(saves, "_RETRY_SECONDS", 0):
+            thread.start()
+            if not last:
+                connected(links, 0, 1)
+                thread.join(0.2)
+                assert not membership.call.called, "rank 1 has not called should_save()"
+                connected(links, 1, 1)
+            thread.join(10)
+        call = mock.call("Rendezvous/CanSave", {"run": "job", "node": "a", "round": 3})
+        assert membership.call.mock_calls == [call, call] and not thread.is_alive()
 
 
 def test_outside_the_plug_in_no_call_asks_for_a_save(shared: rallypoint.Client) -> None:

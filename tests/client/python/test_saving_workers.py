@@ -14,8 +14,9 @@ from typing import Any
 import pytest
 from cluster import REPOSITORY, wait_for
 from processes import Process
+from rallypoint._agent.core.effects import Saved
 from rallypoint._agent.processes import descendants
-from rallypoint._agent.save_links import Refusal, SaveLinks
+from rallypoint._agent.save_links import SaveLinks
 from rallypoint._worker.save_point import VARIABLE
 from training import PYTHON, command_line, python_environment
 
@@ -25,18 +26,11 @@ EXITING_HANDLER = "signal.signal(signal.SIGTERM, lambda *_: (seen.append(1), sys
 LONG_GRACE = "deferral.AGENT_DELAY_SECONDS = 600"  # so that only the step under test can end a process
 # A mutex that is locked twice blocks for ever, and no signal interrupts that.
 BLOCK = "lock = ctypes.create_string_buffer(64); c.pthread_mutex_lock(lock); c.write(1, b'0\\n', 2); c.pthread_mutex_lock(lock)"
-SHORT_QUIET = "from rallypoint._worker import writers; writers._QUIET_SECONDS = 1.5"
-# Linux counts no bytes for these calls. The uploader then idles like a logger.
-UPLOAD = """
-import os, socket, time
-ours, theirs = socket.socketpair()
-while not os.path.exists("uploaded"):
-    for _ in range(100):
-        ours.send(bytes(50_000)), theirs.recv(50_000)
-    time.sleep(0.005)
-while True:
-    time.sleep(0.5)
-"""
+# A writer stands at the gate, which is a FIFO, until the test opens it.
+WRITE = "import queue, socket; write = lambda *_: open('gate').close(); fork = multiprocessing.get_context('fork')"
+SERVE = "serve = lambda tasks: [write() for _ in iter(tasks.get, None)]"
+CALLBACK = "from rallypoint._save_work import SaveWork; work = SaveWork()"
+CONFIRM = "failure = work.wait(); POINT.save_failed(failure) if failure else POINT.saved(); work.end()"
 
 
 class Worker:
@@ -72,17 +66,20 @@ class Worker:
         self.links.defer_sigterm()
 
     def begin_save(self, is_move: bool = True) -> None:
-        self.links.release(self.links.hold(1, 30) + 1, is_move)
+        self.links.release(self.links.hold(1, 30).calls + 1, is_move)
         self.do("train_until_save()")
         assert (self.links.saving_ranks(), self.links.saved_pids()) == ({0}, {})
 
-    def has_saved(self, seconds: float = 30) -> bool:
+    def outcome(self, seconds: float = 30) -> Saved:
         return self.links.wait_until_saved(time.monotonic() + seconds)
+
+    def is_done(self, seconds: float = 30) -> bool:
+        return self.outcome(seconds).have_all
 
     def save(self) -> None:
         self.begin_save()
         self.begin("POINT.saved()")
-        assert self.has_saved() and not self.links.is_assumed()
+        assert self.outcome() == Saved(have_all=True)
         assert (self.links.saving_ranks(), self.links.saved_pids()) == (set(), {0: self.pid})
 
 
@@ -242,7 +239,7 @@ def test_a_repeating_timer_is_no_writer(worker: Worker) -> None:
     worker.begin_save()
     worker.do("seen.clear()", "while len(seen) < 2: time.sleep(0.01)")
     worker.begin(FIRST_CALL)
-    assert worker.has_saved()
+    assert worker.is_done()
 
 
 @pytest.mark.main
@@ -279,95 +276,178 @@ def test_a_script_saves_after_the_signal_has_ended_its_shell(worker: Worker) -> 
     worker.save()
     os.kill(worker.pid, signal.SIGKILL)
     worker.links.wait_for_orphans({0: worker.process.pid}, 30)
-    with pytest.raises(Refusal, match="rank 0 has ended"):
-        worker.links.check()
+    assert worker.links.refusal() == "rank 0 has ended"
+
+
+UNCONFIRMED = Saved(have_all=True, is_unconfirmed=True)
+WRITERS = {  # what the script does before the save, and in it
+    "thread": ("pass", "threading.Thread(target=write).start()"),
+    "daemon": ("pass", "threading.Thread(target=write, daemon=True).start()"),
+    "child": ("pass", "fork.Process(target=write).start()"),
+    "forkserver": ("pass", "multiprocessing.get_context('forkserver').Process(target=open, args=('gate',)).start()"),
+    "pool": ("pool = concurrent.futures.ThreadPoolExecutor(1); pool.submit(int).result()", "pool.submit(write)"),
+    "new-process-pool": ("pass", "pool = concurrent.futures.ProcessPoolExecutor(2); pool.submit(os.open, 'gate', 0)"),
+    "older-process-pool": ("pool = fork.Pool(1); pool.apply(int)", "pool.apply_async(os.open, ('gate', 0))"),
+    "native-task": (
+        "import multiprocessing.pool",
+        "pool = multiprocessing.pool.ThreadPool(1); pool.apply_async(os.open, ('gate', 0))",
+    ),
+    "thread-at-a-queue": ("q = queue.Queue()", "threading.Thread(target=serve, args=(q,)).start(); q.put(1)"),
+    "child-at-a-queue": ("q = fork.Queue()", "fork.Process(target=serve, args=(q,)).start(); q.put(1)"),
+    "thread-of-an-idle-child": (
+        "q = fork.Queue()",
+        "fork.Process(target=lambda: (threading.Thread(target=write).start(), q.get())).start()",
+    ),
+    "shared-descriptor": ("import multiprocessing.reduction as r", "r.DupFd(0); fork.Process(target=write).start()"),
+    "pipeline": ("pass", "subprocess.Popen('cat gate | cat', shell=True)"),
+    "program-with-input": ("pass", "p = subprocess.Popen('cat gate; exec cat', shell=True, stdin=subprocess.PIPE)"),
+    "orphan": ("pass", "os.system('cat gate &')"),
+    "older-child": ("subprocess.Popen('exec 3>model.pt; cat gate', shell=True)", "pass"),
+}
+
+
+@pytest.fixture
+def gate(worker: Worker, tmp_path: pathlib.Path) -> pathlib.Path:
+    os.mkfifo(tmp_path / "gate")
+    worker.do(WRITE, SERVE, FIRST_CALL)
+    return tmp_path / "gate"
+
+
+@pytest.mark.parametrize("kind", WRITERS)
+def test_a_move_waits_until_a_writer_ends_or_waits_for_work(worker: Worker, gate: pathlib.Path, kind: str) -> None:
+    before, save = WRITERS[kind]
+    worker.do(before)
+    worker.begin_save()
+    worker.begin(f"{save}; POINT.should_save()")
+    assert not worker.is_done(1.5)
+    assert worker.links.saving_ranks() == {0}
+    gate.write_text("")
+    assert worker.outcome() == UNCONFIRMED
+
+
+@pytest.mark.parametrize(
+    "wait", ["time.sleep(600)", "threading.Event().wait(600)", "ours.recv(1)", "ours.sendall(bytes(1 << 24))"]
+)
+def test_a_move_waits_for_a_thread_that_only_stands_still_and_names_it(
+    worker: Worker, caplog: pytest.LogCaptureFixture, wait: str
+) -> None:
+    worker.do("import socket; ours, theirs = socket.socketpair()", FIRST_CALL)
+    worker.begin_save()
+    worker.begin(f"threading.Thread(target=lambda: {wait}, name='upload', daemon=True).start(); POINT.should_save()")
+    wait_for("the log", lambda: caplog.messages, 30)
+    assert caplog.messages == ["rank 0 has not called job.saved(), so a move waits for thread upload"]
+    assert not worker.is_done(1.5)
+
+
+def test_a_move_waits_for_nothing_that_was_busy_before(worker: Worker) -> None:
+    worker.do("threading.Thread(target=time.sleep, args=(600,)).start()", FIRST_CALL)
+    worker.do("subprocess.Popen('while :; do sleep 0.1; done', shell=True)")
+    worker.begin_save()
+    worker.begin(FIRST_CALL)
+    assert worker.outcome() == UNCONFIRMED
+
+
+def test_busy_writers_delay_only_a_move(worker: Worker, gate: pathlib.Path) -> None:
+    worker.begin_save(is_move=False)
+    worker.begin("threading.Thread(target=write).start(); POINT.should_save()")
+    assert worker.outcome() == UNCONFIRMED._replace(has_busy_writers=True)
+    assert (worker.links.saving_ranks(), worker.links.saved_pids()) == ({0}, {})
+    worker.links.expect_move()
+    assert not worker.is_done(1)
+    gate.write_text("")
+    assert worker.outcome() == UNCONFIRMED
+
+
+@pytest.mark.parametrize("kind", ["daemon", "child", "orphan"])
+def test_a_later_move_still_waits_for_the_writer_of_an_earlier_save(
+    worker: Worker, gate: pathlib.Path, kind: str
+) -> None:
+    worker.begin_save(is_move=False)
+    worker.begin(f"{WRITERS[kind][1]}; POINT.should_save(); train_until_save(); POINT.should_save()")
+    assert worker.outcome().has_busy_writers
+    worker.links.resume()
+    worker.links.release(worker.links.hold(2, 30).calls + 1, is_move=True)
+    assert worker.links.wait_until_saving(time.monotonic() + 30) and not worker.is_done(1.5)
+    gate.write_text("")
+    assert worker.outcome() == UNCONFIRMED
+
+
+def test_a_signal_that_overtakes_the_agreement_makes_the_save_a_move(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    call = worker.links.hold(1, 30).calls + 1
+    worker.links.expect_move()
+    worker.links.release(call, is_move=False)
+    worker.do("train_until_save()")
+    worker.begin("threading.Timer(600, int).start(); POINT.should_save()")
+    assert not worker.is_done(1.5)
+
+
+def test_an_exit_in_place_of_saved_confirms_nothing(worker: Worker) -> None:
+    worker.do(FIRST_CALL)
+    worker.begin_save()
+    worker.begin("os._exit(0)")
+    worker.links.note_exit(0, worker.process.wait(30))
+    assert worker.outcome() == UNCONFIRMED._replace(has_exit=True)
 
 
 @pytest.mark.parametrize(
     ("before", "save"),
     [
-        ("pass", "threading.Thread(target=write).start()"),
-        ("pass", "threading.Thread(target=write, daemon=True).start()"),
-        ("pass", "multiprocessing.get_context('fork').Process(target=write).start()"),
+        WRITERS["daemon"],
+        WRITERS["older-child"],
+        ("pool = concurrent.futures.ThreadPoolExecutor(1); pool.submit(write)", "pool.submit(int)"),
         (
-            "c = multiprocessing.get_context('forkserver'); first = c.Process(); first.start(); first.join()",
-            "c.Process(target=open, args=('gate',)).start()",
+            "q = queue.Queue(); work.begin(); threading.Thread(target=serve, args=(q,)).start(); q.put(1); work.end()",
+            "pass",
         ),
-        ("pool = concurrent.futures.ThreadPoolExecutor(1); pool.submit(int).result()", "pool.submit(write)"),
-        ("subprocess.Popen('exec 3>model.pt; cat gate', shell=True)", "pass"),
     ],
-    ids=["thread", "daemon", "child", "forkserver", "pool", "older-child"],
+    ids=["daemon", "older-child", "busy-pool", "thread-of-a-periodic-save"],
 )
-def test_the_next_call_waits_for_the_writer(worker: Worker, tmp_path: pathlib.Path, before: str, save: str) -> None:
-    os.mkfifo(tmp_path / "gate")
-    worker.do("write = lambda: open('gate').close()", before, FIRST_CALL)
-    worker.begin_save()
-    worker.begin(f"{save}; POINT.should_save()")
-    assert not worker.has_saved(1.5)
-    assert worker.links.saving_ranks() == {0}
-    (tmp_path / "gate").write_text("")
-    assert worker.has_saved() and worker.links.is_assumed()
+def test_a_callback_confirms_when_the_work_has_ended(
+    worker: Worker, gate: pathlib.Path, before: str, save: str
+) -> None:
+    worker.do(CALLBACK, before)
+    worker.begin_save(is_move=False)
+    worker.begin(f"work.begin(); {save}; {CONFIRM}")
+    assert not worker.is_done(1.5)
+    gate.write_text("")
+    assert worker.outcome() == Saved(have_all=True)
 
 
 @pytest.mark.parametrize(
-    "save",
+    ("save", "reason"),
     [
-        "threading.Thread(target=exec, args=(upload, {}), daemon=True).start()",
-        "subprocess.Popen(['sh', '-c', '\"$@\" | cat', 'sh', sys.executable, '-c', upload])",
+        ("threading.Thread(target=lambda: 1 / 0, name='upload').start()", "thread upload has raised ZeroDivisionError"),
+        ("concurrent.futures.ThreadPoolExecutor(1).submit(lambda: 1 / 0)", "a task has raised ZeroDivisionError"),
+        ("pool = multiprocessing.Pool(1); pool.apply_async(int, 'x')", "a task of a pool has failed"),
+        ("multiprocessing.get_context('fork').Process(target=os._exit, args=(3,)).start()", "has ended with code 3"),
+        ("subprocess.Popen('exit 4', shell=True)", "has ended with code 4"),
+        ("subprocess.Popen('kill $$', shell=True)", "has ended with code -15"),
+        ("subprocess.run('exit 4', shell=True)", ""),
     ],
-    ids=["socket", "pipeline"],
+    ids=["thread", "future", "pool", "child", "program", "signal", "known-to-the-script"],
 )
-def test_an_upload_outlasts_the_quiet_time(worker: Worker, tmp_path: pathlib.Path, save: str) -> None:
-    worker.do(SHORT_QUIET, f"upload = {UPLOAD!r}", FIRST_CALL)
+def test_a_callback_does_not_confirm_work_that_has_failed(worker: Worker, save: str, reason: str) -> None:
+    worker.do(CALLBACK, FIRST_CALL)
     worker.begin_save()
-    worker.begin(f"{save}; POINT.should_save()")
-    assert not worker.has_saved(3)
-    (tmp_path / "uploaded").touch()
-    assert worker.has_saved()
+    worker.begin(f"work.begin(); {save}; {CONFIRM}")
+    outcome = worker.outcome()
+    assert reason in outcome.failure and outcome.have_all == (not reason)
 
 
-def test_a_quiet_thread_that_is_no_daemon_delays_only_a_move(worker: Worker, tmp_path: pathlib.Path) -> None:
-    os.mkfifo(tmp_path / "gate")
-    worker.do(SHORT_QUIET, FIRST_CALL)
-    worker.begin_save(is_move=False)
-    worker.begin("threading.Thread(target=lambda: open('gate').close()).start(); POINT.should_save()")
-    assert worker.has_saved() and worker.links.is_assumed()
-    worker.links.expect_move()
-    assert not worker.has_saved(1) and worker.links.saving_ranks() == {0} and worker.links.is_assumed()
-    (tmp_path / "gate").write_text("")
-    assert worker.has_saved()
-
-
-def test_a_later_move_still_waits_for_the_quiet_thread_of_an_earlier_save(worker: Worker) -> None:
-    worker.do("from rallypoint._worker import writers; writers._QUIET_SECONDS = 0", FIRST_CALL)
-    worker.begin_save(is_move=False)
-    worker.begin(
-        "threading.Thread(target=time.sleep, args=(600,)).start(); POINT.should_save(); train_until_save(); POINT.should_save()"
-    )
-    assert worker.has_saved() and worker.links.has_quiet_thread()
-    worker.links.resume()
-    worker.links.release(worker.links.hold(2, 30) + 1, is_move=True)
-    assert worker.links.wait_until_saving(time.monotonic() + 30) and not worker.has_saved(1.5)
-
-
-@pytest.mark.parametrize("is_agreed", [True, False])
-def test_a_move_waits_for_such_a_thread(worker: Worker, is_agreed: bool) -> None:
-    worker.do("from rallypoint._worker import writers; writers._QUIET_SECONDS = 0", FIRST_CALL)
-    call = worker.links.hold(1, 30) + 1
-    if not is_agreed:
-        worker.links.expect_move()
-    worker.links.release(call, is_move=is_agreed)
-    worker.do("train_until_save()")
-    worker.begin("threading.Timer(600, int).start(); POINT.should_save()")
-    assert not worker.has_saved(1.5)
-
-
-def test_an_exit_in_place_of_saved_is_an_assumed_save(worker: Worker) -> None:
-    worker.do(FIRST_CALL)
+def test_a_callback_that_is_too_late_confirms_nothing(worker: Worker) -> None:
+    worker.do(CALLBACK, FIRST_CALL)
     worker.begin_save()
-    worker.begin("os._exit(0)")
-    worker.links.note_exit(0, worker.process.wait(30))
-    assert worker.has_saved() and worker.links.is_assumed()
+    threading.Thread(target=worker.links.resume).start()
+    assert "called off" in worker.do(f"work.begin(); threading.Timer(600, int).start(); {CONFIRM}; result = failure")
+    assert (worker.links.saving_ranks(), worker.links.saved_pids()) == (set(), {})
+
+
+def test_a_callback_does_not_wait_after_the_script_has_confirmed(worker: Worker) -> None:
+    worker.do(CALLBACK, FIRST_CALL)
+    worker.begin_save()
+    threading.Thread(target=worker.links.resume).start()
+    worker.do(f"work.begin(); threading.Timer(600, int).start(); POINT.saved(); {CONFIRM}")
 
 
 def test_a_worker_goes_on_if_its_writer_takes_too_long(worker: Worker) -> None:

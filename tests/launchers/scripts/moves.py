@@ -6,6 +6,7 @@ While a file `gate-NAME` exists, a worker waits at that point, and `at-NAME-RANK
 import os
 import socket
 import sys
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -32,6 +33,14 @@ def pass_gate(name: str, has_signal: Callable[[], bool] = lambda: False) -> None
         if has_signal():
             sys.exit(143)
         time.sleep(0.05)
+
+
+def upload(step: int) -> None:
+    """moves_everywhere.py replaces it."""
+
+
+def start_upload(step: int) -> None:
+    threading.Thread(target=upload, args=(step,), daemon=True).start()
 
 
 def note_step(step: int) -> None:

@@ -4,6 +4,7 @@ This program stands in for the agent. After each move, the steps, evaluations an
 training.
 """
 
+import concurrent.futures
 import contextlib
 import importlib
 import os
@@ -30,15 +31,19 @@ class Agent:
 
     def __init__(self, due: range | list[int], moves: bool = True) -> None:
         self.due, self.moves, self.calls, self.saves, self.is_saving = due, moves, 0, 0, False
-        vars(POINT).update(
-            connect=lambda: None, should_save=self.should_save, saved=self.saved, saved_when_written=self.saved
-        )
+        self.failures: list[str] = []
+        vars(POINT).update(connect=lambda: None, _send=lambda _: None, _is_saving=True)
+        vars(POINT).update(should_save=self.should_save, saved=self.saved, save_failed=self.save_failed)
 
     def should_save(self) -> bool:
         assert not self.is_saving, "a save was not confirmed"
         self.calls += 1
         self.is_saving = self.calls in self.due
         return self.is_saving
+
+    def save_failed(self, reason: str) -> None:
+        self.is_saving = False
+        self.failures.append(reason)
 
     def saved(self) -> None:
         if self.is_saving:
@@ -102,6 +107,41 @@ def check_crash_in_save(writes: int) -> None:
     assert train(agent, {}) == (expected[0][:3] + expected[0][2:], expected[1])
 
 
+def check_uploads(options: dict[str, Any], is_kept: bool = True) -> None:
+    """A callback of the script uploads in a thread. The upload of step 2 is slow, and that of step 3 fails."""
+    uploaded, confirmed = [], []
+
+    def upload(step: int) -> None:
+        time.sleep(1 if step == 2 else 0)
+        if step == 3:
+            raise OSError("the bucket is full")
+        uploaded.append(step)
+
+    begin()
+    agent = Agent([2, 3], moves=False)
+    vars(POINT).update(saved=lambda: (confirmed.append([*uploaded]), agent.saved()))
+    with mock.patch("moves.upload", upload):
+        train(agent, {"max_steps": 4, **options})
+    assert confirmed == [[2]] and len(agent.failures) == 1 and "the bucket is full" in agent.failures[0]
+    if framework == "lightning":
+        assert [path.stem for path in Path("checkpoints").glob("last-*")] == [f"last-planned-{3 if is_kept else 2}"]
+
+
+def check_push_to_hub() -> None:
+    """The push of the periodic save at step 2 lasts beyond the planned save at step 3."""
+    pool, pushed = concurrent.futures.ThreadPoolExecutor(1), []
+
+    def push(commit_message: str, **_: Any) -> Any:
+        return pool.submit(lambda: (time.sleep(1), pushed.append(commit_message[-1])))
+
+    begin()
+    with mock.patch("transformers.trainer.hf_api") as api, contextlib.suppress(Killed):
+        api().upload_folder = push
+        Agent([3])
+        training.train("checkpoints", push_to_hub=True, save_steps=2)
+    assert pushed == ["2", "3"]
+
+
 def make_slow_writer() -> Any:
     class SlowWriter(training.lightning.plugins.TorchCheckpointIO):
         def save_checkpoint(self, *arguments: Any, **options: Any) -> None:
@@ -125,8 +165,12 @@ if framework == "lightning":
     check_moves({"max_steps": 12, "val_check_interval": 2, "every_n_train_steps": 0}, 12)
     check_moves({"max_steps": -1, "max_epochs": 3, "val_check_interval": 3}, 12)  # Gradients are pending at one.
     check_moves({"max_steps": 10, "limit_val_batches": 0}, 10)
+    check_uploads({})
+    check_uploads({"plugins": [make_slow_writer()]}, is_kept=False)
     check_crash_in_save(1)
 else:
+    check_uploads({})
+    check_push_to_hub()
     check_moves({}, 17)  # No call follows a step that ends an epoch and is saved anyway.
     check_moves({"max_steps": -1, "num_train_epochs": 3, "save_strategy": "epoch"}, 12)
     check_moves({"max_steps": 10, "eval_strategy": "steps", "eval_steps": 2, "save_steps": 4}, 7)

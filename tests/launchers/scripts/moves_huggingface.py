@@ -6,7 +6,7 @@ from typing import Any
 
 import rallypoint
 import torch
-from moves import BATCHES, STEPS, make_sample, note_step, note_weights, pass_gate
+from moves import BATCHES, STEPS, make_sample, note_step, note_weights, pass_gate, start_upload
 from transformers import Trainer, TrainerCallback, TrainingArguments
 from transformers.trainer_utils import get_last_checkpoint
 
@@ -29,6 +29,7 @@ class Notes(TrainerCallback):
     def on_save(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         if args.should_save:
             Path(args.output_dir, f"checkpoint-{state.global_step}", "added").touch()
+            start_upload(state.global_step)
 
     def on_prediction_step(self, args: Any, state: Any, control: Any, **_: Any) -> None:
         pass_gate(f"evaluation-{state.global_step}")

@@ -7,7 +7,7 @@ from typing import Any
 
 import rallypoint
 import torch
-from moves import BATCHES, STEPS, make_sample, note_weights, pass_gate
+from moves import BATCHES, STEPS, make_sample, note_weights, pass_gate, start_upload
 
 lightning = importlib.import_module(os.environ.get("PACKAGE", "lightning.pytorch"))
 
@@ -61,6 +61,9 @@ class Module(lightning.LightningModule):
     def validation_step(self, batch: int) -> None:
         pass_gate(f"evaluation-{self.global_step}")
         self.log("score", -1.0 * self.global_step, batch_size=1)
+
+    def on_save_checkpoint(self, checkpoint: dict[str, Any]) -> None:
+        start_upload(self.global_step)
 
     def on_train_epoch_end(self) -> None:
         pass_gate(f"end-of-epoch-{self.current_epoch}")

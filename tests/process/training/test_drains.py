@@ -22,6 +22,7 @@ def cli(member: Node) -> Cli:
 def running_job(member: Node, name: str, *agents: str, agrees: bool = True) -> SavingJob:
     job = SavingJob(member, name, len(agents), len(agents), agrees)
     job.meet(*agents)
+    job.report_ability(*agents if agrees else ())
     return job
 
 
@@ -126,6 +127,22 @@ def test_a_drain_that_may_be_a_mistake_changes_nothing_unasked(member: Node, cli
     assert job.ask("describe")["run"]["last_round"] == "2"
 
 
+def test_a_drain_asks_unless_all_nodes_of_the_round_can_save(member: Node, cli: Cli) -> None:
+    job = SavingJob(member, "train", 2, 2)
+    job.meet("a", "b")
+    job.ask("configure", config={"min_nodes": 1})
+    for agent in "ab":
+        code, out, errors = cli("node", "drain", "b", "--no-wait")
+        assert code == 1 and "NOT KNOWN TO SAVE" in out
+        assert "nothing was drained, because job train would restart without a save" in errors and "--yes" in errors
+        job.report_ability(agent)
+    assert "NOT KNOWN TO SAVE" not in cli.ok("node", "drain", "b", "--no-wait")
+    job.save()
+    job.stand_by("b")
+    job.meet("a")
+    assert "NOT KNOWN TO SAVE" in cli.ok("node", "drain", "a", "--dry-run"), "the next round has new workers"
+
+
 def test_a_job_that_goes_on_with_fewer_nodes_says_why(member: Node, cli: Cli) -> None:
     job = running_job(member, "train", "a", "b")
     job.ask("configure", config={"min_nodes": 1})
@@ -220,25 +237,27 @@ def test_a_list_has_more_drains_than_a_page_and_blamed_nodes(member: Node, cli: 
     assert len(listed) == 1201 and listed["bad"] == {"name": "bad", "state": "absent", "jobs": [], "blamed": 1}
 
 
-def test_an_assumed_save_gets_a_warning_and_leaves_stdout_as_it_is(member: Node, cli: Cli) -> None:
-    warning = "Warning: the save of job train is only assumed, because a worker did not call job.saved().\n"
+def test_no_command_calls_an_unconfirmed_save_saved(member: Node, cli: Cli) -> None:
+    failure = "the save is not confirmed, because a worker did not call job.saved()"
     job = running_job(member, "train", "a", "b")
-    for is_assumed in (True, False):
-        command = cli.start("job", "save", "train")
-        job.confirm(job.agree(), is_assumed=is_assumed)
-        code, out, errors = ended(command)
-        assert (code, out, warning in errors) == (0, "All workers of job train have saved.\n", is_assumed)
-    assert cli.ok("job", "history", "train").count("the save is assumed, because a worker did not call") == 1
+    command = cli.start("job", "save", "train")
+    job.confirm(job.agree(), failure, is_assumed=True)
+    code, out, errors = ended(command)
+    assert (code, out) == (1, "") and failure in errors
+    command = cli.start("job", "save", "train")
+    job.save()
+    assert ended(command)[:2] == (0, "All workers of job train have saved.\n")
+    assert cli.ok("job", "history", "train").count("the save is not confirmed") == 1
 
     drains = [cli.start("node", "drain", node, "--yes", "-w", form) for node, form in (("a", "simple"), ("b", "json"))]
     wait_for("both drains", lambda: set(states(cli).values()) == {"draining"}, 30)
     job.confirm(job.agree(), is_assumed=True)
     job.stand_by("a")
     job.stand_by("b")
-    code, out, errors = ended(drains[0])
-    assert code == 0 and "All its workers saved first." in out and warning in errors
+    code, out, _ = ended(drains[0])
+    assert code == 0 and "A worker did not confirm its save, so check the checkpoint." in out and "saved" not in out
     (move,) = json.loads(ended(drains[1])[1])["result"]["jobs"]
-    assert move["saved"] and move["assumed"]
+    assert not move["saved"] and move["assumed"]
 
 
 def test_job_save_tells_the_outcome_and_moves_nothing(member: Node, cli: Cli) -> None:

@@ -14,8 +14,11 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
+from .._visible import visible
 from .._worker.deferral import Child, Mode, prepare_for_sigterm
 from .._worker.save_point import MESSAGE_BYTES_MAX
+from .core.effects import Offer, Saved
+from .driver import log, start_thread
 from .writes import Writes
 
 _STRANGERS_MAX = 256  # connections that have not said hello; the oldest is closed beyond that
@@ -41,16 +44,12 @@ class _Link:
     offer: tuple[int, int] = (0, 0)  # the number of a save, and the worker's calls
     failure: str = ""  # why its save has failed; it then waits like one that has saved
     is_unconfirmed: bool = False  # Its script has left the present save without saved().
-    has_quiet_thread: bool = False  # That thread is no daemon, so a move waits for its end.
+    has_busy_writers: bool = False  # They have outlasted an unconfirmed save, so only a move waits for them.
     wrapper_exit_code: int | None = None  # set if SIGTERM has ended a shell above this process
 
     def send(self, message: str) -> None:
         with contextlib.suppress(OSError):  # The worker has ended.
             self.connection.send(message.encode(), socket.MSG_NOSIGNAL)
-
-
-class Refusal(Exception):
-    """Says why this node's workers cannot save."""
 
 
 class SaveLinks:
@@ -76,7 +75,7 @@ class SaveLinks:
         self._listener.setblocking(False)
         self._selector = selectors.DefaultSelector()
         self._selector.register(self._listener, selectors.EVENT_READ)
-        threading.Thread(target=self._serve, name="rallypoint-saves", daemon=True).start()
+        start_thread("saves", self._serve)
 
     # ---- connections ----
 
@@ -98,7 +97,7 @@ class SaveLinks:
         self._accept()
         for link in list(self._links):
             try:
-                while self._take(link, link.connection.recv(MESSAGE_BYTES_MAX).decode().split()):
+                while self._take(link, link.connection.recv(MESSAGE_BYTES_MAX).decode(errors="ignore").split()):
                     pass
             except BlockingIOError:
                 continue
@@ -147,30 +146,36 @@ class SaveLinks:
             link.offer = int(number), int(calls)
         elif words == ["saving"]:
             link.state = _State.SAVING
-        elif words == ["writing"]:
-            link.state, link.is_unconfirmed, link.has_quiet_thread = _State.WRITING, True, False
-        elif words in (["quiet"], ["written"]):
-            link.has_quiet_thread = words == ["quiet"]
-            arguments = (link, link.offer)
-            threading.Thread(target=self._await_files, args=arguments, name="rallypoint-writes", daemon=True).start()
-        elif words[:1] in (["saved"], ["failed"]):
-            link.state = _State.SAVED
-            if words[0] == "failed":
-                link.failure = f"rank {link.rank} could not save: {' '.join(words[1:]) or 'it gives no reason'}"
+        elif words and link.state in (_State.SAVING, _State.WRITING):  # Otherwise the worker was told to go on.
+            self._take_progress(link, words[0], " ".join(words[1:]))
         return bool(words)
 
+    def _take_progress(self, link: _Link, what: str, text: str) -> None:
+        if what == "writing":
+            link.state = _State.WRITING
+        elif what == "awaits":  # A full pipe must not block the holder of the lock.
+            start_thread("log", log.warning, "rank %d %s", link.rank, visible(text))
+        elif what in ("quiet", "written"):
+            link.is_unconfirmed, link.has_busy_writers = True, what == "quiet"
+        elif what == "failed":
+            link.state, link.failure = _State.SAVED, f"rank {link.rank} could not save: {text or 'it gives no reason'}"
+        if what in ("saved", "written") and link.state == _State.WRITING:
+            start_thread("writes", self._await_files, link, link.offer)
+        elif what == "saved":
+            link.state = _State.SAVED
+
     def _await_files(self, link: _Link, offer: tuple[int, int]) -> None:
-        """Counts the worker as saved when it writes no file. `offer` tells this save from later ones."""
-        writes, written_at = Writes(link.pid), time.monotonic()
+        """Waits until the worker writes no file. `offer` tells this save from later ones."""
+        writes, written_at, has_told = Writes(link.pid), time.monotonic(), False
         while True:
             time.sleep(_LOOK_SECONDS)
-            if writes.look() is not None:
-                written_at = time.monotonic()
+            if writing := writes.look():
+                if not has_told and link.is_unconfirmed:
+                    log.warning("rank %d has not called job.saved(), and still %s", link.rank, visible(writing.text))
+                written_at, has_told = time.monotonic(), True
             with self._changed:
                 self._read_all()
                 if self._is_closed or link not in self._links or (link.state, link.offer) != (_State.WRITING, offer):
-                    return
-                if self._is_move and link.has_quiet_thread:  # "written" follows when that thread has ended.
                     return
                 if time.monotonic() >= written_at + _PAUSE_SECONDS:
                     link.state = _State.SAVED
@@ -243,29 +248,37 @@ class SaveLinks:
 
     # ---- one save ----
 
-    def check(self) -> None:
-        """Raises Refusal unless exactly one process of each worker calls should_save()."""
+    def refusal(self) -> str:
+        """Returns nothing if exactly one process of each worker calls should_save()."""
         with self._changed:
             self._read_all()
             if self._is_closed or self._mode == Mode.RELEASED:
-                raise Refusal("the workers are being stopped")
+                return "the workers are being stopped"
             known = [link.rank for link in self._links]
             for rank in sorted(self._ranks):
                 if rank in self._exit_codes:
-                    raise Refusal(f"rank {rank} has ended")
+                    return f"rank {rank} has ended"
                 if rank not in known:
-                    raise Refusal(f"rank {rank} has not called job.should_save()")
+                    return f"rank {rank} has not called job.should_save()"
                 if known.count(rank) > 1:
-                    raise Refusal(f"several processes of rank {rank} call job.should_save()")
+                    return f"several processes of rank {rank} call job.should_save()"
+            return ""
 
-    def hold(self, number: int, seconds: float) -> int:
-        """Keeps the workers from further calls, and returns their highest count. release() must follow in any case."""
+    def wait_until_able(self) -> bool:
+        """Waits until there is no refusal. Returns False if the links are closed first."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._is_closed or not self.refusal())
+            return not self._is_closed
+
+    def hold(self, number: int, seconds: float) -> Offer:
+        """Keeps the workers from further calls, and offers their highest count. release() must follow in any case."""
         with self._changed:
             self._held, self._is_move = [], False
-            self.check()
+            if refusal := self.refusal():
+                return Offer(refusal=refusal)
             self._held = [link for link in self._links if link.rank in self._ranks]
             for link in self._held:
-                link.state, link.failure, link.is_unconfirmed = _State.HELD, "", False
+                link.state, link.failure, link.is_unconfirmed, link.has_busy_writers = _State.HELD, "", False, False
                 link.send(f"hold {number}")
 
             def late() -> list[_Link]:
@@ -273,8 +286,8 @@ class SaveLinks:
 
             self._changed.wait_for(lambda: self._is_closed or all(link not in self._links for link in late()), seconds)
             if silent := late():
-                raise Refusal(f"rank {silent[0].rank} did not answer; it has ended, is stopped or keeps the GIL")
-            return max(link.offer[1] for link in self._held)
+                return Offer(refusal=f"rank {silent[0].rank} did not answer; it has ended, is stopped or keeps the GIL")
+            return Offer(max(link.offer[1] for link in self._held))
 
     def release(self, call: int, is_move: bool = True) -> None:
         """With call 0, no save is due. Without `is_move`, the workers go on after the save, and so do their threads."""
@@ -285,43 +298,27 @@ class SaveLinks:
                 link.send(f"release wait {call}")
 
     def expect_move(self) -> None:
-        """Makes the present save one before a move, at any time after hold(). Any thread may call it.
-
-        A worker that has counted as saved although a thread that is no daemon still lives is then saving again.
-        """
+        """Makes the present save one before a move, at any time after hold(). Any thread may call it."""
         with self._changed:
             self._is_move = True
-            for link in self._held:
-                if link.state == _State.SAVED and link.is_unconfirmed and link.has_quiet_thread:
-                    link.state = _State.WRITING
-
-    def is_assumed(self) -> bool:
-        """True if a worker has left the present save without calling saved(). That holds until the next hold()."""
-        with self._changed:
-            return any(link.is_unconfirmed or link.rank in self._exited_after_save for link in self._held)
-
-    def has_quiet_thread(self) -> bool:
-        """True if a worker counts as saved only because the workers go on."""
-        with self._changed:
-            return any(link.is_unconfirmed and link.has_quiet_thread for link in self._held)
 
     def has_exit_after_save(self) -> bool:
         with self._changed:
             return bool(self._exited_after_save)
 
-    def failure(self) -> str:
-        with self._changed:
-            return next((link.failure for link in self._held if link.failure), "")
+    def _failure(self) -> str:
+        return next((link.failure for link in self._held if link.failure), "")
 
-    def _has_saved(self, link: _Link) -> bool:
-        return link.state == _State.SAVED or link.rank in self._exited_after_save
+    def _is_done(self, link: _Link) -> bool:
+        may_go_on = link.has_busy_writers and not self._is_move
+        return link.state == _State.SAVED or link.rank in self._exited_after_save or may_go_on
 
     def _wait(self, condition: Callable[[], bool], deadline: float) -> bool:
         """Returns False at the deadline, if a worker has failed or ended without saving, or if the round is over."""
 
         def is_hopeless() -> bool:
-            has_ended = any(link.rank in self._exit_codes and not self._has_saved(link) for link in self._held)
-            return has_ended or self._is_closed or bool(self.failure())
+            has_ended = any(link.rank in self._exit_codes and not self._is_done(link) for link in self._held)
+            return has_ended or self._is_closed or bool(self._failure())
 
         with self._changed:
             is_decided = self._changed.wait_for(lambda: is_hopeless() or condition(), deadline - time.monotonic())
@@ -330,8 +327,15 @@ class SaveLinks:
     def wait_until_saving(self, deadline: float) -> bool:
         return self._wait(lambda: any(link.state != _State.DUE for link in self._held), deadline)
 
-    def wait_until_saved(self, deadline: float) -> bool:
-        return self._wait(lambda: all(map(self._has_saved, self._held)), deadline)
+    def wait_until_saved(self, deadline: float) -> Saved:
+        with self._changed:
+            return Saved(
+                have_all=self._wait(lambda: all(map(self._is_done, self._held)), deadline),
+                is_unconfirmed=self.has_exit_after_save() or any(link.is_unconfirmed for link in self._held),
+                has_exit=self.has_exit_after_save(),
+                failure=self._failure(),
+                has_busy_writers=any(link.has_busy_writers for link in self._held),
+            )
 
     def resume(self, is_round_over: Callable[[], bool] = lambda: False) -> None:
         """Lets each worker go on as soon as it has saved, unless the round is over. Returns when none owes its save.

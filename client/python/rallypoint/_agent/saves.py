@@ -21,46 +21,47 @@ from .._worker.save_point import VARIABLE
 from ..errors import RallypointError
 from .core import effects, events
 from .core.roll_call import LEASE_SECONDS
+from .core.values import UNIMPLEMENTED
 from .driver import start_thread
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
-from .save_links import Refusal, SaveLinks
+from .save_links import SaveLinks
 from .torch_adapter import signal_errors
 
 _NOTICE_SECONDS = 10.0
 _PLAIN_NOTICE_SECONDS = 3.0  # Workers that cannot save get their signal after this time in any case.
 _POLL_SECONDS = 0.02
+_RETRY_SECONDS = 2.0
 
 
 def _execute_saves(membership: Membership, links: SaveLinks) -> None:
     """From now on, the effects of saves reach these workers."""
     core, round_ = membership.core, membership.round
 
-    def hold(task: effects.HoldWorkers) -> effects.Offer:
-        try:
-            return effects.Offer(links.hold(task.save, task.seconds))
-        except Refusal as refusal:
-            return effects.Offer(refusal=str(refusal))
-
-    def await_saved(task: effects.AwaitSaved) -> effects.Saved:
-        have_all, is_assumed, has_exit = (
-            links.wait_until_saved(task.deadline),
-            links.is_assumed(),
-            links.has_exit_after_save(),
-        )
-        return effects.Saved(have_all, is_assumed, has_exit, links.failure(), links.has_quiet_thread())
-
     def resume(task: effects.ResumeWorkers) -> bool:
         if not (task.unless_exited and links.has_exit_after_save()):
             links.resume(lambda: membership.wait_for_round_end(0, round_))
         return links.has_exit_after_save()
 
-    core.execute_with(effects.HoldWorkers, hold)
+    core.execute_with(effects.HoldWorkers, lambda task: links.hold(task.save, task.seconds))
     core.execute_with(effects.ReleaseWorkers, lambda effect: links.release(effect.call, effect.is_move))
     core.execute_with(effects.CutOffWorkers, lambda _: links.close())
     core.execute_with(effects.AwaitSaving, lambda task: links.wait_until_saving(task.deadline))
-    core.execute_with(effects.AwaitSaved, await_saved)
+    core.execute_with(effects.AwaitSaved, lambda task: links.wait_until_saved(task.deadline))
     core.execute_with(effects.ResumeWorkers, resume)
+
+
+def _report_ability(membership: Membership, links: SaveLinks, round_number: int) -> None:
+    """Repeats the call for as long as the workers run, because a round that the cluster has interrupted may go on."""
+    request = {"run": membership.run, "node": membership.name, "round": round_number}
+    while links.wait_until_able():
+        try:
+            membership.call("Rendezvous/CanSave", request)
+            return
+        except RallypointError as error:
+            if error.code == UNIMPLEMENTED:  # The cluster has a version before 9.
+                return
+        time.sleep(_RETRY_SECONDS)
 
 
 class Saves(WorkerHooks):
@@ -80,6 +81,7 @@ class Saves(WorkerHooks):
         else:
             self._membership.core.post(events.WorkersStarting())
             _execute_saves(self._membership, self._links)
+            start_thread("can-save", _report_ability, self._membership, self._links, self._membership.round.number)
             os.environ[VARIABLE] = self._links.address
             self._membership.core.post(events.SavesOpened())
         try:
@@ -153,22 +155,15 @@ class Saves(WorkerHooks):
             if membership.end_cause is not None and not is_urgent:
                 spare()
 
-    def _can_save(self, links: SaveLinks) -> bool:
-        """A save that has begun goes on, although workers may have exited after their part."""
-        try:
-            if not self._membership.state.save.under_way:
-                links.check()
-        except Refusal:
-            return False
-        return True
-
     def _save_first(self, links: SaveLinks, number: int, is_urgent: bool) -> None:
         membership, deadline = self._membership, time.monotonic() + self._membership.settings.save_seconds
-        can_save = not is_urgent and not membership.is_frozen and self._can_save(links)
+        # A save that has begun goes on, although workers may have exited after their part.
+        is_able = bool(membership.state.save.under_way) or not links.refusal()
+        can_save = is_able and not is_urgent and not membership.is_frozen
         save = self._send_notice(can_save).get("run", {}).get("save", {})
         own = membership.state.save
         if can_save and save.get("phase") in ("AGREEING", "SAVING"):
-            text = "run %s: this node got %s; it leaves when all workers have saved (Ctrl-C ends it at once)"
+            text = "run %s: this node got %s; it leaves after a planned save (Ctrl-C ends it at once)"
             log.warning(text, membership.run, signal.Signals(number).name)
             membership.core.post(events.SaveBegins(save["number"]))
             self._wait_for(save["number"], deadline)

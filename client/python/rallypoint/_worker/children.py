@@ -23,17 +23,13 @@ from typing import Any
 
 from .deferral import DEFERRAL, Child, Mode, has_green_threads, prepare_for_sigterm
 from .sigterm_catcher import blocking
+from .writers import answer_parent
 
 _DESCRIPTOR_SHARE = 1 / 16  # of the limit; before the first should_save(), further children get no socket
 _STATE_METHODS = ("__getstate__", "__setstate__", "__reduce__", "__reduce_ex__")
 
 _starting = threading.local()  # `stays_blocked` is true while this thread starts a child that unblocks SIGTERM itself.
 _children: weakref.WeakKeyDictionary[Any, Child] = weakref.WeakKeyDictionary()  # by multiprocessing's Popen
-_loaders: list[weakref.ref[Child]] = []  # those that belong to a DataLoader
-
-
-def loader_pids() -> set[int]:
-    return {child.pid for reference in list(_loaders) if (child := reference())}
 
 
 def _wrap(owner: Any, name: str, wrapper: Callable[..., Any], is_static: bool = False) -> None:
@@ -118,8 +114,7 @@ def _start(original: Callable[..., None], process: Any) -> None:
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     child, own_run = Child(ours), vars(process).get("run")
     mode = DEFERRAL.add_child(child)
-    if getattr(vars(process).get("_target"), "__name__", "") == "_worker_loop":
-        _loaders.append(weakref.ref(child, _loaders.remove))
+    child.is_loader = getattr(vars(process).get("_target"), "__name__", "") == "_worker_loop"
     was_blocked = signal.SIGTERM in signal.pthread_sigmask(signal.SIG_BLOCK, ())
     process.run = functools.partial(_run, process, own_run, theirs, mode, was_blocked)
     _starting.stays_blocked = was_blocked or mode in (Mode.READY, Mode.DEFERRING)  # until the child can catch it
@@ -143,7 +138,7 @@ def _restore_run(process: Any, own_run: object) -> None:
 def _run(process: Any, own_run: object, parent: socket.socket, mode: Mode, was_blocked: bool) -> None:
     _restore_run(process, own_run)
     include_children()
-    DEFERRAL.follow(parent, mode)
+    DEFERRAL.follow(parent, mode, answer_parent)
     if not was_blocked:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGTERM})
     try:

@@ -77,13 +77,21 @@ class Child:
 
     def __init__(self, connection: socket.socket, pid: int = 0) -> None:
         connection.setblocking(False)
-        self.connection, self.pid = connection, pid
+        self.connection, self.pid, self.is_loader = connection, pid, False
 
     def __del__(self) -> None:
         self.connection.close()
 
     def tell(self, mode: Mode) -> None:
         _send(self.connection, mode)
+
+    def ask(self) -> socket.socket:
+        """Returns the socket on which the child says whether it waits for work (writers.py)."""
+        ours, theirs = socket.socketpair()
+        with theirs, contextlib.suppress(OSError):
+            if _wait(self.connection, select.POLLOUT, 0):  # Unread questions must leave room for the modes.
+                socket.send_fds(self.connection, [bytes([Mode.OFF])], [theirs.fileno()], socket.MSG_NOSIGNAL)
+        return ours
 
 
 def prepare_for_sigterm(children: Iterable[Child]) -> None:
@@ -160,7 +168,7 @@ class Deferral:
         self.wrap_handler()
         atexit.register(self.finish)
 
-    def follow(self, parent: socket.socket, mode: Mode) -> None:
+    def follow(self, parent: socket.socket, mode: Mode, answer: Callable[[int], None] = os.close) -> None:
         if has_green_threads():
             parent.close()
             return
@@ -170,13 +178,17 @@ class Deferral:
             self._parents.append(parent)
             self._enter(mode)
         with blocking(*signal.valid_signals()):  # The script's signals keep going to its own threads.
-            _thread.start_new_thread(self._follow, (parent, mode))
+            _thread.start_new_thread(self._follow, (parent, mode, answer))
 
     def add_child(self, child: Child) -> Mode:
         """The child is told of each mode after the returned one, as long as the caller keeps the object."""
         with self._lock:
             self._children.add(child)
             return self.mode
+
+    def children(self) -> list[Child]:
+        with self._lock:
+            return list(self._children)
 
     def install_fatal_handler(self, install: Callable[[], None]) -> None:
         """A handler that only ends the process is deferred like the default action."""
@@ -186,11 +198,14 @@ class Deferral:
             self._catcher.note_fatal_handler()
             self._enter(self.mode)
 
-    def _follow(self, parent: socket.socket, told: Mode) -> None:
+    def _follow(self, parent: socket.socket, told: Mode, answer: Callable[[int], None]) -> None:
         while self.mode < Mode.RELEASED:
             if _wait(parent, select.POLLIN, None if told == Mode.OFF else _POLL_SECONDS):
                 try:
-                    told = Mode(parent.recv(1)[0])
+                    message, questions, *_ = socket.recv_fds(parent, 1, 1)
+                    told = max(told, Mode(message[0]))
+                    for question in questions:
+                        answer(question)
                 except (OSError, IndexError, ValueError):
                     if told == Mode.OFF:
                         return

@@ -8,13 +8,14 @@
                        <--     saving                That call returns True.
                        <--     saved                 The worker waits. If the job moves, the agent ends it here.
                        <--     failed REASON         In place of "saved".
-                       <--     writing               In place of "saved", if the script has not confirmed its save.
-                       <--     quiet                 Its writers are quiet, but a thread that is no daemon lives.
-                       <--     written               Its writers are done. The agent still looks for open files.
+                       <--     writing               It waits for its writers (writers.py). The next three may follow.
+                       <--     awaits TEXT           It names the busy ones, for the log.
+                       <--     quiet                 It will not confirm, so only a move needs to wait for them.
+                       <--     written               In place of "saved", if the script has not confirmed its save.
     continue           -->
 
-If the workers go on after the save, "quiet" counts like "written". Agents of 0.4.0 ignore it.
-Agents of 0.3.0 leave out "wait", and get "saved" in place of the last three. A second connection begins with
+After "writing", the agent also waits for open files, and may send "continue" at any time. Older agents ignore "awaits".
+Agents of 0.3.0 leave out "wait", and get "saved" in place of the last four. A second connection begins with
 "signals SECRET", and then belongs to deferral.py. Those agents close it, so nothing is deferred.
 
 The thread answers, because the training thread may wait in a collective for a rank that is held already.
@@ -29,17 +30,19 @@ import signal
 import socket
 import sys
 import threading
+from collections.abc import Callable
 
 from ..errors import Unavailable
 from .children import exempt_own_signals, include_children
 from .deferral import DEFERRAL
 from .sigterm_catcher import blocking
-from .writers import Progress, Writers
+from .writers import Writers
 
 VARIABLE = "RALLYPOINT_SAVES"  # the agent's abstract socket and a secret, with a colon between them
 MESSAGE_BYTES_MAX = 256
 _NEVER = sys.maxsize
 _POLL_SECONDS = 0.05
+_IDLE_LOOKS = 4  # Work that passes from one thread to another is in neither for a moment.
 
 log = logging.getLogger("rallypoint")
 
@@ -82,7 +85,7 @@ class SavePoint:
         self._calls = 0
         self._special_call = 1  # From this call on there is more to do than to count.
         self._is_saving = self._is_cut_off = self._calls_saved = self._agent_waits = False
-        self._writers: Writers | None = None  # of the newest save
+        self.writers = Writers()
         self._may_continue = threading.Event()
 
     def should_save(self) -> bool:
@@ -128,12 +131,23 @@ class SavePoint:
         self._calls_saved = self._calls_saved or self._is_saving
         self._end_save("saved")
 
-    def saved_when_written(self) -> None:
-        """Like saved(), for a caller that does not know whether the save goes on in the background."""
-        self._end_save("writing" if self._writers else "saved")
-
     def save_failed(self, reason: str) -> None:
-        self._end_save(f"failed {reason}".encode(errors="replace")[:MESSAGE_BYTES_MAX].decode(errors="ignore"))
+        self._end_save(f"failed {reason}")
+
+    def await_writers(self, tasks: Callable[[], list[str]] = list, will_confirm: bool = True) -> bool:
+        """Also waits until `tasks` names none. Returns False if the save is over before that."""
+        self._send("writing")
+        why = "will call job.saved(), but waits" if will_confirm else "has not called job.saved(), so a move waits"
+        looks = idle_looks = next_line = 0
+        while idle_looks < _IDLE_LOOKS and self._is_saving and not self._may_continue.wait(_POLL_SECONDS):
+            busy = ", ".join(self.writers.look() or tasks())
+            looks, idle_looks = looks + 1, 0 if busy else idle_looks + 1
+            if busy and looks >= next_line:
+                next_line = 2 * looks + 100  # The log gets a line after 5 s, and then ever more seldom.
+                self._send(f"awaits {why} for {busy}")
+                if not will_confirm:
+                    self._send("quiet")
+        return idle_looks == _IDLE_LOOKS
 
     def _end_save(self, message: str) -> None:
         if not self._is_saving:
@@ -142,20 +156,12 @@ class SavePoint:
         for stream in (sys.stdout, sys.stderr):
             with contextlib.suppress(AttributeError, OSError, ValueError):
                 stream.flush()
-        self._send(message)
-        if message == "writing" and self._writers:
-            self._report_progress(self._writers)
+        if not self._may_continue.is_set():
+            self._send(message)
         self._may_continue.wait()
         self._may_continue.clear()
         DEFERRAL.is_saving = False
         self._check_agent()
-
-    def _report_progress(self, writers: Writers) -> None:
-        reported = Progress.WRITING
-        while reported < Progress.WRITTEN and not self._may_continue.wait(_POLL_SECONDS):
-            if (progress := writers.look()) > reported:
-                self._send("quiet" if progress == Progress.QUIET else "written")
-                reported = progress
 
     def _make_special_call(self) -> bool:
         self._check_agent()
@@ -165,11 +171,13 @@ class SavePoint:
         if self._is_saving:
             if self._calls_saved:  # Then the script has caught an error of this save.
                 self.save_failed("it has skipped saved()")
-            else:
-                self.saved_when_written()
+            elif self._agent_waits:
+                self.await_writers(will_confirm=False)
+            self._end_save("written" if self._agent_waits else "saved")
             return False
         self._is_saving = DEFERRAL.is_saving = True
-        self._writers = Writers(self._writers) if self._agent_waits else None
+        if not self._calls_saved:
+            self.writers.begin_save()
         self._send("saving")
         return True
 
@@ -180,7 +188,7 @@ class SavePoint:
     def _send(self, message: str) -> None:
         assert self._link is not None
         with contextlib.suppress(OSError):  # The thread notices that the agent has ended.
-            self._link.send(message.encode(), socket.MSG_NOSIGNAL)
+            self._link.send(message.encode(errors="replace")[:MESSAGE_BYTES_MAX], socket.MSG_NOSIGNAL)
 
     @staticmethod
     def _receive(link: socket.socket) -> list[str]:

@@ -115,10 +115,10 @@ class AwaitSaved(Task):
 
 class Saved(NamedTuple):
     have_all: bool = False
-    is_assumed: bool = False  # A worker has not called saved().
+    is_unconfirmed: bool = False  # A worker has not called saved().
     has_exit: bool = False  # A worker has exited with 0 in place of confirming.
     failure: str = ""
-    has_quiet_thread: bool = False  # A move would still wait for it.
+    has_busy_writers: bool = False  # A move would still wait for them.
 
 
 @dataclass(frozen=True, eq=False)

@@ -30,7 +30,6 @@ _HOLD_SECONDS = 9.0  # The cluster waits for 10 s. An earlier refusal names the 
 _TURN_SECONDS = 5.0  # The answer about the last save may come later than the news of the next one.
 _CALL_SECONDS = 60.0
 _OUTAGE_CALL_SECONDS = 2.0
-_ASSUMED = "the save of this node is assumed to be complete, because its script does not call job.saved() after it"
 
 
 class Stage(enum.Enum):
@@ -216,11 +215,11 @@ class Save:
         if not saved.have_all or (saved.has_exit and not settings.reruns):
             self._resume(turn)
             return
-        if saved.is_assumed:
-            turn.log(_ASSUMED)
+        if saved.is_unconfirmed:
+            turn.log("the save of this node is not confirmed, because its script has not called job.saved() after it")
         request = ConfirmRequest(run=settings.run, node=settings.name, round=self.round.number, save=self.number)
-        request["has_exit"], request["is_assumed"] = saved.has_exit, saved.is_assumed
-        request["has_quiet_thread"] = saved.has_quiet_thread
+        request["has_exit"], request["is_assumed"] = saved.has_exit, saved.is_unconfirmed
+        request["has_quiet_thread"] = saved.has_busy_writers
         self.first_call = around.fence.last_call.number + 3
         self._enter(Stage.CONFIRMING, question=_ask("Rendezvous/Confirm", request, settings.save_seconds, around))
 
@@ -265,7 +264,7 @@ class Save:
             answer: ConfirmResponse = done.result
             if answer["failure"]:
                 _warn(answer["failure"], turn)
-            if next_save := answer.get("next_save"):  # A move does not rely on a save that was assumed too soon.
+            if next_save := answer.get("next_save"):  # A move does not rely on a save whose writers were busy.
                 self._enqueue(next_save, around)
             if answer["failure"] or next_save or not self.ends_after_save:
                 self._resume(turn)
@@ -283,7 +282,7 @@ class Save:
         if not call:
             _warn(answer["failure"] or "a newer one has begun", turn)
             return
-        turn.log(f"all workers save at call {call} of should_save()")
+        turn.log(f"all workers save at call {call} of should_save(); this node waits for their job.saved()")
         self.deadline = turn.now + turn.settings.save_seconds
         self._enter(Stage.STARTING, turn.do(effects.AwaitSaving(self.deadline)))
 
