@@ -13,7 +13,7 @@ namespace rallypoint::client {
 
 bool SavePoint::should_save() {
   std::unique_lock lock(mutex_);
-  end_save(lock, State::kSaved);
+  end_save(lock, State::kUnconfirmed);
   changed_.wait(lock, [this] { return state_ != State::kHeld; });
   ++calls_;
   if (state_ != State::kDue || calls_ != due_) return false;
@@ -79,6 +79,9 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
         if (const auto self = weak.lock()) self->follow_workers();
       });
     };
+    if (points_.empty())
+      call(channel_, kCanSave, request_for<v1::CanSaveRequest>(), {},
+           Answered<decltype(kCanSave)>([](const auto&) {}));
     return points_.emplace_back(std::move(point));
   }
 
@@ -140,11 +143,17 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
   enum class Stage : uint8_t { kIdle, kAgreeing, kDue, kSaving, kConfirming, kCalledOff };
 
   template <class Request>
-  [[nodiscard]] Request request_for(uint32_t save) const {
+  [[nodiscard]] Request request_for() const {
     Request request;
     request.set_run(agent_.settings().run);
     request.set_node(agent_.settings().node.name());
     request.set_round(agent_.round().round().number());
+    return request;
+  }
+
+  template <class Request>
+  [[nodiscard]] Request request_for(uint32_t save) const {
+    auto request = request_for<Request>();
     request.set_save(save);
     return request;
   }
@@ -184,10 +193,16 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
       stage_ = Stage::kSaving;
       if (agent_.round().seat().group_rank() == 0) begin_checkpoint();
     }
-    if (stage_ == Stage::kSaving && are_all(SavePoint::State::kSaved)) {
+    const auto has_ended = [](const auto& point) {
+      const SavePoint::State state = point->state();
+      return state == SavePoint::State::kSaved || state == SavePoint::State::kUnconfirmed;
+    };
+    if (stage_ == Stage::kSaving && std::ranges::all_of(points_, has_ended)) {
       stage_ = Stage::kConfirming;
       save_timer_->cancel();
-      ask(kConfirmSave, request_for<v1::ConfirmRequest>(save_), [this](const auto&) { release(0); });
+      auto request = request_for<v1::ConfirmRequest>(save_);
+      request.set_is_assumed(!are_all(SavePoint::State::kSaved));
+      ask(kConfirmSave, request, [this](const auto&) { release(0); });
     }
     const auto has_failed = [](const auto& point) { return point->state() == SavePoint::State::kFailed; };
     if (stage_ == Stage::kSaving && std::ranges::any_of(points_, has_failed)) {
@@ -197,7 +212,7 @@ class NodeSaves::Parts : public std::enable_shared_from_this<Parts> {
     if (stage_ != Stage::kCalledOff) return;
     // The cluster has called the save off, so no worker waits for the others any more.
     for (const auto& point : points_)
-      if (point->state() == SavePoint::State::kSaved || has_failed(point)) point->release(0);
+      if (has_ended(point) || has_failed(point)) point->release(0);
     if (!are_all(SavePoint::State::kFree)) return;
     stage_ = Stage::kIdle;
     save_timer_->cancel();

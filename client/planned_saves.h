@@ -24,7 +24,7 @@ namespace rallypoint::client {
 class SavePoint {
  public:
   /// Every worker calls it once per step. It is true on all workers at the same call. It waits while the
-  /// nodes agree, and confirms the last save if saved() has not.
+  /// nodes agree. Without saved(), it ends the last save, which then does not count as saved.
   [[nodiscard]] bool should_save();
   /// Confirms that the checkpoint is complete, and waits for all other workers.
   void saved();
@@ -35,7 +35,7 @@ class SavePoint {
 
  private:
   friend class NodeSaves;
-  enum class State : uint8_t { kFree, kHeld, kDue, kSaving, kSaved, kFailed, kOver };
+  enum class State : uint8_t { kFree, kHeld, kDue, kSaving, kSaved, kUnconfirmed, kFailed, kOver };
 
   void end_save(std::unique_lock<std::mutex>& lock, State outcome);
   /// Keeps the worker from further calls, and returns their count.

@@ -24,6 +24,7 @@ inline constexpr Method<v1::HealthRequest, v1::RunResponse> kHealth{"/rallypoint
 inline constexpr Method<v1::DescribeRequest, v1::RunResponse> kDescribe{"/rallypoint.v1.Rendezvous/Describe"};
 inline constexpr Method<v1::TokenRequest, v1::TokenResponse> kRunToken{"/rallypoint.v1.Rendezvous/Token"};
 inline constexpr Method<v1::NoticeRequest, v1::RunResponse> kGiveNotice{"/rallypoint.v1.Rendezvous/Notice", true};
+inline constexpr Method<v1::CanSaveRequest, v1::RunResponse> kCanSave{"/rallypoint.v1.Rendezvous/CanSave", true};
 inline constexpr Method<v1::SaveRequest, v1::RunResponse> kAskForSave{"/rallypoint.v1.Rendezvous/Save", true};
 inline constexpr Method<v1::AgreeRequest, v1::AgreeResponse> kAgreeOnSave{"/rallypoint.v1.Rendezvous/Agree"};  ///< a node's second offer changes nothing
 inline constexpr Method<v1::ConfirmRequest, v1::ConfirmResponse> kConfirmSave{"/rallypoint.v1.Rendezvous/Confirm"};

@@ -18,7 +18,7 @@ constexpr char kKnock = 'K';
 constexpr size_t kKnockBytesMax = 256 << 10;
 constexpr Duration kPatience = Duration::seconds(5);
 /// Beyond this, the oldest stranger is turned away, so that strangers cannot use up the descriptors.
-constexpr size_t kWaitingMax = 256;
+constexpr size_t kStrangersMax = 256;
 
 /// The result has no scope, so that equal addresses compare equal.
 ip::address_v6 as_v6(const ip::address& address) {
@@ -48,11 +48,9 @@ void PortGuard::screen(Socket socket) {
   const auto place = visitors_.insert(visitors_.end(), {.socket = std::move(socket), .source = source});
   if (!admits(source)) {
     place->patience = channel_.make_timer();
-    // The shutdown ends the wait that is under way, whose handler then forgets the visitor.
-    place->patience->set(channel_.now() + kPatience, [this, place] {
-      error_code ignored;
-      if (!admits(place->source)) place->socket.shutdown(Socket::shutdown_both, ignored);
-    });
+    place->patience->set(channel_.now() + kPatience, [this, place] { stop_waiting(place); });
+    strangers_.push_back(place);
+    if (strangers_.size() > kStrangersMax) stop_waiting(strangers_.front());
   }
   await_first_byte(place);
 }
@@ -68,10 +66,7 @@ void PortGuard::await_first_byte(Place place) {
     if (first == kKnock) return self->read_knock(place);
     if (self->admits(place->source)) return self->let_in(place);
     place->has_request = true;
-    place->patience->set(self->channel_.now() + kPatience,
-                         [guard = self.get(), place] { guard->turn_away(place); });
-    self->waiting_.push_back(place);
-    if (self->waiting_.size() > kWaitingMax) self->turn_away(self->waiting_.front());
+    if (place->is_late) self->stop_waiting(place);
   });
 }
 
@@ -82,7 +77,12 @@ void PortGuard::read_knock(Place place) {
     std::array<char, 4096> bytes{};
     const size_t count = error ? 0 : place->socket.receive(boost::asio::buffer(bytes), 0, error);
     place->knock.append(bytes.data(), count);
-    if (place->knock.ends_with('\n')) return self->take_knock(place);
+    const std::string& secret = self->secret_;
+    if (place->knock.size() > secret.size()) {
+      if (CRYPTO_memcmp(place->knock.data() + 1, secret.data(), secret.size()) != 0)
+        return self->forget(place);
+      if (place->knock.ends_with('\n')) return self->take_knock(place);
+    }
     if ((error && error != boost::asio::error::would_block) || place->knock.size() > kKnockBytesMax)
       return self->forget(place);
     self->read_knock(place);
@@ -90,11 +90,8 @@ void PortGuard::read_knock(Place place) {
 }
 
 void PortGuard::take_knock(Place place) {
-  std::istringstream words(place->knock.substr(1));
+  std::istringstream words(place->knock.substr(1 + secret_.size()));
   std::string word;
-  words >> word;
-  if (word.size() != secret_.size() || CRYPTO_memcmp(word.data(), secret_.data(), word.size()) != 0)
-    return forget(place);
   networks_[128].insert(place->source);
   error_code error;
   while (words >> word)
@@ -102,8 +99,8 @@ void PortGuard::take_knock(Place place) {
       networks_[network.prefix_length()].insert(network.network());
   place->socket.send(boost::asio::buffer(text_of(place->source) + '\n'), 0, error);
   forget(place);
-  for (const Place waiting : std::list(waiting_))
-    if (admits(waiting->source)) let_in(waiting);
+  for (const Place stranger : std::list(strangers_))
+    if (admits(stranger->source)) stop_waiting(stranger);
 }
 
 bool PortGuard::admits(const Address& source) const {
@@ -118,14 +115,26 @@ void PortGuard::let_in(Place place) {
   serve_(std::move(socket));
 }
 
-void PortGuard::turn_away(Place place) {
+void PortGuard::stop_waiting(Place place) {
+  strangers_.remove(place);
+  if (admits(place->source)) {
+    if (place->has_request) let_in(place);
+    return;
+  }
+  if (!place->has_request) {
+    // This ends the wait that is under way. Its handler still takes a knock that has arrived.
+    place->is_late = true;
+    error_code ignored;
+    place->socket.shutdown(Socket::shutdown_receive, ignored);
+    return;
+  }
   on_refused_(text_of(place->source) +
               " is no machine of this job; if it needs MASTER_PORT, add it to store_clients in --rdzv_conf");
   forget(place);
 }
 
 void PortGuard::forget(Place place) {
-  if (place->has_request) waiting_.remove(place);
+  if (place->patience != nullptr) strangers_.remove(place);
   visitors_.erase(place);
 }
 

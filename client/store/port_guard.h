@@ -43,6 +43,7 @@ class PortGuard : public std::enable_shared_from_this<PortGuard> {
     std::unique_ptr<Timer> patience;  ///< set for a stranger
     std::string knock;
     bool has_request = false;
+    bool is_late = false;  ///< Its time was over before it had sent a request.
   };
   using Place = std::list<Visitor>::iterator;
 
@@ -51,7 +52,8 @@ class PortGuard : public std::enable_shared_from_this<PortGuard> {
   void take_knock(Place place);
   [[nodiscard]] bool admits(const Address& source) const;
   void let_in(Place place);
-  void turn_away(Place place);
+  /// Lets a stranger in if its machine has knocked meanwhile, and otherwise turns it away.
+  void stop_waiting(Place place);
   void forget(Place place);
 
   Channel& channel_;
@@ -60,7 +62,7 @@ class PortGuard : public std::enable_shared_from_this<PortGuard> {
   const std::function<void(const std::string&)> on_refused_;
   std::map<unsigned short, std::set<Address>> networks_;  ///< by the length of their prefix
   std::list<Visitor> visitors_;
-  std::list<Place> waiting_;  ///< the strangers that have sent a request, oldest first
+  std::list<Place> strangers_;  ///< oldest first
 };
 
 }  // namespace rallypoint::client

@@ -76,8 +76,11 @@ Result<bool> Job::is_news(const v1::EvidenceRequest& request) const {
   const uint32_t seat = place->seat.group_rank();
   RALLY_RETURN_IF_ERROR(check_ranks(request.evidence(), place->seat));
   if (request.inquiry() != diagnosis_.number()) return false;
-  return request.moved() ? diagnosis_.has_evidence(seat)
-                         : diagnosis_.wants_evidence(seat, request.evidence().ByteSizeLong());
+  if (request.moved()) return diagnosis_.has_evidence(seat);
+  // All members must measure the same size, and those of version 8 have dropped the fields of version 9.
+  v1::NodeEvidence evidence = request.evidence();
+  clear_newer_fields(evidence, std::max(world_.version, ClusterVersion::k8));
+  return diagnosis_.wants_evidence(seat, evidence.ByteSizeLong());
 }
 
 Answer Job::evidence_answer(const Result<bool>& is_news) const {
@@ -117,12 +120,18 @@ void Job::dismiss_suspicion(const Moment& moment) {
 
 // ---- Deadlines
 
+/// Returns the suspicion if it says that all scripts have ended.
+static const v1::Diagnosis* ended_suspicion(const JobDiagnosis& diagnosis, ClusterVersion version) {
+  const v1::Diagnosis* suspected = diagnosis.suspicion();
+  const bool has_ended = version >= since::kEndedScripts && suspected != nullptr &&
+                         suspected->verdict().kind() == v1::Verdict::ENDED;
+  return has_ended ? suspected : nullptr;
+}
+
 int64_t Job::stall_deadline(const Run& run, int64_t since_us) const {
   const int64_t stall_ms = run.row().config().stall_ms();
   // A script that has ended makes no steps, so hang_ms says nothing about it.
-  if (const v1::Diagnosis* suspected = diagnosis_.suspicion();
-      world_.version >= since::kEndedScripts && suspected != nullptr &&
-      suspected->verdict().kind() == v1::Verdict::ENDED)
+  if (ended_suspicion(diagnosis_, world_.version) != nullptr)
     return stall_ms == 0 ? 0 : since_us + stall_ms * 1000;
   const bool is_covered = row_.hang_ms() != 0 && progress_.longest_stalled().has_value();
   return stall_ms == 0 || is_covered ? 0 : std::max(since_us, row_.hang_from_us()) + stall_ms * 1000;
@@ -184,8 +193,12 @@ StepEvidence Job::step_evidence(const Run& run, const Moment& moment) const {
 
 std::optional<Job::Hang> Job::conclude_inquiry(const Run& run, bool is_overdue, const Moment& moment) {
   const int64_t now_us = moment.now.us;
-  const Judgement judged =
+  Judgement judged =
       diagnosis_.judge(run, is_overdue ? step_evidence(run, moment) : StepEvidence(), world_.version);
+  // No script begins again within a round, even if a node's evidence is missing now.
+  if (const v1::Diagnosis* ended = ended_suspicion(diagnosis_, world_.version);
+      ended != nullptr && judged.verdict.kind() != v1::Verdict::ENDED)
+    judged.verdict = ended->verdict();
   if (judged.verdict.kind() == v1::Verdict::ENDED && std::exchange(is_overdue, false)) excuse(now_us);
   int64_t since_us = std::max(now_us - judged.stalled_ms.value_or(0) * 1000, run.round()->began_us());
   since_us = std::max(since_us, progress_.steps().last_step_us);

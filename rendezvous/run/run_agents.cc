@@ -391,7 +391,9 @@ std::optional<v1::PreviewDrainResponse::Use> RunAgents::preview_drain(
   v1::PreviewDrainResponse::Use use;
   use.set_run(row_.id());
   use.set_round(row_.last_round());
-  use.set_nodes(row_.state() == v1::RUNNING ? round_->nodes() : 0);
+  // An interrupted round goes on when its agents are back.
+  const bool is_interrupted = row_.interrupted_attempt() != 0;
+  use.set_nodes(row_.state() == v1::RUNNING || is_interrupted ? round_->nodes() : 0);
   use.set_min_nodes(row_.config().min_nodes());
   use.set_max_nodes(row_.config().max_nodes());
   use.set_saves(row_.state() == v1::RUNNING && round_.nodes_finished() == 0);
@@ -401,7 +403,8 @@ std::optional<v1::PreviewDrainResponse::Use> RunAgents::preview_drain(
     if (!agents.contains(name)) {
       const bool can_sit = record.is_present() && !record.is_parked() && !record.row.is_leaving();
       use.set_remaining(use.remaining() + (can_sit ? 1 : 0));
-    } else if (record.row.state() == v1::SEATED) {
+    } else if (record.row.state() == v1::SEATED ||
+               (is_interrupted && record.row.last_round() == row_.last_round())) {
       use.set_seated(use.seated() + 1);
     } else {
       use.set_waiting(use.waiting() + 1);

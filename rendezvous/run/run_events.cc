@@ -218,7 +218,7 @@ Status Run::apply(const v1::CloseRequest& request, const Moment& moment) {
 Status Run::apply(const v1::ReopenRequest& request, const Moment& moment) {
   return take_event(moment, [&]() -> Result<AfterEvent> {
     if (row_.state() != v1::CLOSED) {
-      RALLY_RETURN_IF_ERROR(settings_.check_reopened(request.job_key()));
+      RALLY_RETURN_IF_ERROR(settings_.check_reopened(request));
       return AfterEvent::kNothing;
     }
     if (context_.has(since::kCommandKeys) && request.nodes() > 1 && row_.succeeded() &&
@@ -226,7 +226,7 @@ Status Run::apply(const v1::ReopenRequest& request, const Moment& moment) {
       RALLY_RETURN_IF_ERROR(agents_.note_applicant(request.by()));
       if (roster_.counts().applying < request.nodes()) return AfterEvent::kNothing;
     }
-    settings_.set_job_key(request.job_key());
+    settings_.set_keys(request);
     settings_.clear_compat();
     rounds_.reopen();
     return AfterEvent::kSettle;

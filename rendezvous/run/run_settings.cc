@@ -32,6 +32,8 @@ bool RunSettings::adopt_keys(const v1::JoinRequest& request) {
       request.after_round() != 0)
     return false;
   const bool is_other_job = !has_keys(row_, request.job_key(), request.command_key());
+  // Agents of a job that has run without the key of its command may still come back.
+  if (!is_other_job && row_.last_round() != 0) return false;
   row_.set_job_key(request.job_key());
   row_.set_command_key(request.command_key());
   return is_other_job;
@@ -94,12 +96,18 @@ Result<AfterEvent> RunSettings::configure(const v1::ConfigureRequest& request) {
   return AfterEvent::kSettle;
 }
 
-void RunSettings::set_job_key(const std::string& job_key) {
-  if (!job_key.empty()) row_.set_job_key(job_key);
+bool RunSettings::names_keys(const v1::ReopenRequest& request) const {
+  return !request.job_key().empty() || (context_.has(since::kCommandKeys) && !request.command_key().empty());
 }
 
-Status RunSettings::check_reopened(const std::string& job_key) const {
-  if (job_key.empty() || job_key == row_.job_key()) return Status::ok();
+void RunSettings::set_keys(const v1::ReopenRequest& request) {
+  if (!names_keys(request)) return;
+  row_.set_job_key(request.job_key());
+  if (context_.has(since::kCommandKeys)) row_.set_command_key(request.command_key());
+}
+
+Status RunSettings::check_reopened(const v1::ReopenRequest& request) const {
+  if (!names_keys(request) || has_keys(row_, request.job_key(), request.command_key())) return Status::ok();
   if (context_.has(since::kCommandKeys)) return other_job_status(row_.id());
   return Status::failed_precondition("run \"" + row_.id() + "\" is open, for another job (its job_key is \"" +
                                      row_.job_key() + "\"): close it first, or use another run id");

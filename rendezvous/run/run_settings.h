@@ -39,9 +39,9 @@ class RunSettings {
   /// Merges the changes into the config. Fails if the result is not valid.
   Result<AfterEvent> configure(const v1::ConfigureRequest& request);
   /// For a run that is reopened. An empty key leaves the present one.
-  void set_job_key(const std::string& job_key);
+  void set_keys(const v1::ReopenRequest& request);
   /// For a request to reopen a run that is open. Fails if it names another key.
-  [[nodiscard]] Status check_reopened(const std::string& job_key) const;
+  [[nodiscard]] Status check_reopened(const v1::ReopenRequest& request) const;
   /// For a downgrade.
   void clear_command_key() { row_.clear_command_key(); }
   /// Stores the --compat of an accepted write. The run must remember it, because a deadline or a write
@@ -53,6 +53,7 @@ class RunSettings {
   bool drop_unknown_config_fields();
 
  private:
+  [[nodiscard]] bool names_keys(const v1::ReopenRequest& request) const;
   void on_config_changed();
 
   v1::Run& row_;

@@ -37,6 +37,7 @@ void say(const std::string& line) {
 }
 
 std::atomic<bool> disk_is_full = false;  ///< for the next save of one worker
+std::atomic<bool> forgets_saved = false;  ///< likewise
 
 class Agent {
  public:
@@ -73,14 +74,14 @@ class Agent {
     const bool grows = news.what == News::What::kNewcomers && news.count != 0 && !news.deferred;
     if (again_ && (news.what == News::What::kBroken || news.what == News::What::kLost || grows)) client_.join();
   }
-  /// Workers make steps at different speeds, and every second one leaves the confirmation to its next call.
+  /// Workers make steps at different speeds.
   static void work(const std::shared_ptr<SavePoint>& point, int number) {
     for (uint64_t call = 1; !point->is_over(); ++call) {
       std::this_thread::sleep_for(std::chrono::microseconds(2000 + 200 * number));
       if (!point->should_save()) continue;
       say(R"({"what": "saved", "call": )" + std::to_string(call) + "}");
       if (disk_is_full.exchange(false)) point->save_failed();
-      if (number % 2 == 0) point->saved();
+      if (!forgets_saved.exchange(false)) point->saved();
     }
     say(R"({"what": "worker_ended"})");
   }
@@ -107,6 +108,7 @@ class Agent {
     else if (order == "close") client_.close(rest, true, done);
     else if (order == "reopen") client_.reopen(done);
     else if (order == "notice") saves_.give_notice([this, done] { client_.leave("it was told to stop", false, done); }), again_ = false;
+    else if (order == "forget") forgets_saved = true, done(v1::RunResponse());
     else if (order == "fill") disk_is_full = true, done(v1::RunResponse());
     else if (order == "quit") loop_.stop();
   }

@@ -83,7 +83,7 @@ def test_a_slow_spare_hears_of_the_end(job: LanJob) -> None:
     job.wait_for_output("this node is a spare")
     job.send("b", signal.SIGSTOP)
     (job.folder / "finish").touch()
-    job.wait_for_output("keeps its member until all agents know")
+    job.wait_for_output("keeps its member until the other agents have ended")
     job.send("b", signal.SIGCONT)
     job.finish()
 

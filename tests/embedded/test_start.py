@@ -20,7 +20,9 @@ def test_jobs_without_an_endpoint_stay_apart_on_loopback_and_inherit_no_settings
     job.start(["a"], ETCD_CONFIG_FILE="real.yaml", RALLYPOINT_ENDPOINTS="b:2379")
     job.start(["a2"], "--rdzv_endpoint=localhost:0", RALLYPOINT_LISTEN_METRICS_URLS="http://0.0.0.0:9000")
     assert [worker["WORLD_SIZE"] for worker in job.next_workers(2).values()] == ["1", "1"]
-    assert {address.rpartition(":")[0] for address in member_addresses(job, "a")} == {"127.0.0.1"}
+    listeners = [line.split()[3] for line in job.run("a", "ss -Hltn").splitlines()]
+    assert {address.rpartition(":")[0] for address in listeners} <= {"127.0.0.1", "[::1]"}
+    assert len(member_addresses(job, "a")) == 2
     job.finish()
     assert not (job.folder / "real").exists()
     assert job.output().count("job default succeeded after 1 round") == 2
@@ -32,25 +34,23 @@ def test_one_of_the_agents_on_the_host_starts_the_member_when_its_name_is_known(
     with open(job.folder / "hosts", "a") as file:
         file.write("10.9.0.97 late.example\n")
     job.next_workers(3)
-    assert int(job.run("a", "du -sm /dev/shm").split()[0]) < 48  # These files take memory; 32 MiB are spare.
+    assert int(job.run("a", "du -sm a").split()[0]) < 48  # TMPDIR may be in memory; 32 MiB are spare.
     assert (len(job.members("a")), job.members("b")) == (1, [])
-    assert {address for address in member_addresses(job, "a") if "127.0.0.1" not in address} <= {
-        "0.0.0.0:29400",
-        "[::]:29400",
-    }
+    assert member_addresses(job, "a") <= {"0.0.0.0:29400", "[::]:29400"}
     job.finish()
 
 
-def test_a_small_shared_memory_is_left_to_the_workers(job: LanJob) -> None:
-    job.run("a", "mount -t tmpfs -o size=64m shm /dev/shm")
-    job.start("a")
+def test_a_job_survives_the_clearing_of_shared_memory(job: LanJob) -> None:
+    job.start("a", "--rdzv_endpoint=a")
     job.next_workers(1)
     assert [folder.parent for folder in job.member_folders("a")] == [job.folder / "a"]
+    job.run("a", "find /dev/shm -mindepth 1 -delete")
     job.finish()
+    assert "succeeded after 1 round" in job.output()
 
 
-def test_the_member_takes_writes_while_the_workers_leave_no_shared_memory(job: LanJob) -> None:
-    job.start("a", "--rdzv_endpoint=a")
+def test_the_member_takes_writes_while_the_workers_fill_its_disk(job: LanJob) -> None:
+    job.start("a", "--rdzv_endpoint=a", "--rdzv_conf=member_dir=/dev/shm")
     job.next_workers(1)
     job.run("a", "fallocate -l $(df -B1 --output=avail /dev/shm | tail -1) /dev/shm/batches")
     wait_for("the member frees room", lambda: int(job.run("a", "stat -f -c %a /dev/shm")) > 0, 30)

@@ -94,8 +94,8 @@ KEYS: Dict[str, Dict[str, Key]] = {
         "job_key": Key(
             "a hash of the script's name, its arguments and --nnodes", "up to 4096 bytes",
             "An agent is refused if its key differs from that of the job's other agents. Set the same text on all "
-            "nodes if their commands differ. In a command with --master_addr or --node_rank, the default leaves the "
-            "arguments out.",
+            "nodes if their commands differ. In an embedded launch with --node_rank and without an endpoint, the "
+            "default leaves the arguments out.",
         ),
         "take_over": Key(
             "`false`", "`true`, `false`",
@@ -330,6 +330,7 @@ _SECONDS = {name: (key.field, key.hint) for name, key in _ALL.items() if key.fie
 _NUMBERS = {name: (key.field, key.hint) for name, key in _ALL.items() if key.field and name not in _SECONDS}
 _OTHERS = [name for name, key in _ALL.items() if not key.field and name not in IGNORED]
 _LIGHTHOUSE_KEYS = {name: key.hint for name, key in KEYS["torchft"].items()}
+FALSE_WORDS = ("0", "false", "f", "no", "n", "off")
 _SWITCHES = [name for name, key in _ALL.items() if key.allowed in ("`true`, `false`", "`on`, `off`")]
 _HEARTBEAT_DEFAULT_MS = 30_000
 
@@ -398,9 +399,9 @@ def _whole_number(key: str, value: Any, most: int) -> int:
 def parse_switch(name: str, value: Any) -> bool:
     """`name` says where the user has written the value."""
     text = str(value).strip().lower()
-    if text not in ("1", "true", "t", "yes", "y", "on", "0", "false", "f", "no", "n", "off"):
+    if text not in ("1", "true", "t", "yes", "y", "on", *FALSE_WORDS):
         raise InvalidArgument(f"{name}={value!r} is not true or false")
-    return text not in ("0", "false", "f", "no", "n", "off")
+    return text not in FALSE_WORDS
 
 
 def _networks(key: str, value: Any) -> List[str]:

@@ -140,7 +140,8 @@ class _Saver:
 
     def state_dict(self) -> dict[str, Any]:
         """Each save calls this before the hooks of any callback."""
-        self._work.begin()
+        if not self._trainer.state.stopped:  # After fit(), no hook would end it.
+            self._work.begin()
         return {}
 
     def on_save_checkpoint(self, trainer: Any, pl_module: Any, checkpoint: dict[str, Any]) -> None:

@@ -227,6 +227,7 @@ class RallypointRendezvousHandler:
         try:
             for decision in self._membership.core.post(self._describe_end(sys.exc_info()[1])):
                 self._leaving.execute(decision)
+            self._leaving.end_roll_calls()
         except RallypointError as error:
             log.warning("run %s: %s", self._membership.run, error)
         self._membership.stop()

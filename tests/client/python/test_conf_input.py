@@ -32,6 +32,14 @@ def test_a_mistake_is_explained(given: dict[str, str], advice: str) -> None:
         conf.check(given)
 
 
+@pytest.mark.parametrize("key", ["reopen", "take_over", "is_host", "warm_restarts"])
+def test_all_switches_take_the_same_words(key):
+    for word, value in (("on", True), ("YES", True), ("1", True), ("off", False), (" False", False), ("n", False)):
+        assert conf.check({key: word})[1] == {key: value}
+    with pytest.raises(InvalidArgument, match=f"{key}='maybe' is not true or false"):
+        conf.check({key: "maybe"})
+
+
 def test_times_are_read_as_the_server_reads_them() -> None:
     table = Path(__file__).parents[2] / "raft/base/testdata/quantities.txt"
     rows = [line.split("|") for line in table.read_text(encoding="utf-8").splitlines() if line.startswith("time|")]

@@ -68,8 +68,13 @@ def test_security_variables_are_refused_without_showing_them(name: str, monkeypa
 
 
 def test_an_unknown_key_only_gets_a_warning_because_c10d_accepts_it(caplog: pytest.LogCaptureFixture) -> None:
-    assert "join_timout" not in settings_of(join_timout="5").conf
-    assert "Did you mean join_timeout?" in caplog.text
+    assert "cluster_color" not in settings_of(cluster_color="5").conf
+    assert "'cluster_color' is unknown" in caplog.text
+
+
+def test_a_key_that_resembles_a_known_one_is_refused():
+    with pytest.raises(InvalidArgument, match="Did you mean join_timeout"):
+        settings_of(join_timout="5")
 
 
 @pytest.mark.sample

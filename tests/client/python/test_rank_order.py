@@ -1,11 +1,17 @@
-"""rank_order=numeric gives the order of the current c10d, and an embedded job says when it has another."""
+"""Ranks follow the order of the installed c10d, unless rank_order chooses one."""
 
 import random
 import re
 from typing import Any
 
 import pytest
-from rallypoint._agent.rank_order import topology_labels, warn_if_unlike_c10d
+from rallypoint._agent import rank_order
+from rallypoint._agent.rank_order import sort_name, topology_labels
+from torch.distributed.elastic.rendezvous.dynamic_rendezvous import (
+    _DistributedRendezvousOpExecutor,
+    _NodeDesc,
+    _RendezvousState,
+)
 
 
 def key_of_c10d(host: str) -> Any:
@@ -26,18 +32,20 @@ def test_the_label_is_added_only_on_request_and_after_those_of_the_user() -> Non
     assert topology_labels({"topology": "a/b", "rank_order": "numeric"}, "gpu10") == ["a", "b", "gpu#_10"]
 
 
-@pytest.mark.parametrize(
-    ("hosts", "options", "warnings"),
-    [
-        ("a10 a9 b10 b9", {}, ["a10 has lower ranks than a9"]),
-        ("gpu09 gpu10 gpu10", {}, []),
-        ("a10 a9", {"rank_order": "text"}, []),
-        ("a10 a9", {"topology": "rack"}, []),
-    ],
-)
-def test_another_order_gets_one_warning_unless_it_was_chosen(
-    hosts: str, options: dict[str, str], warnings: list[str], caplog: pytest.LogCaptureFixture
-) -> None:
-    seats = [{"node": {"address": host}} for host in hosts.split()]
-    warn_if_unlike_c10d("job", options, lambda *_: {"newest": {"seats": seats}})
-    assert re.findall(r"run job: (.*), unlike with c10d.*rank_order=numeric", caplog.text) == warnings
+def test_the_default_order_is_that_of_the_installed_c10d():
+    hosts = ["gpu10", "gpu9", "gpu100", "a2b10", "a2b9"]
+    nodes = sorted(_NodeDesc(host, 1, 0) for host in hosts)
+    state = _RendezvousState()
+    state.participants = dict.fromkeys(nodes, 0)
+    executor = _DistributedRendezvousOpExecutor(nodes[0], None, None)
+    executor._state = state
+    executor._mark_rendezvous_complete()
+    of_c10d = [node.addr for node in sorted(nodes, key=state.participants.get)]
+    assert sorted(hosts, key=lambda host: sort_name({}, host)) == of_c10d
+
+
+@pytest.mark.parametrize(("is_numeric", "first"), [(True, "gpu9"), (False, "gpu10")])
+def test_each_pytorch_gets_its_own_order_unless_one_is_chosen(is_numeric, first, monkeypatch):
+    monkeypatch.setattr(rank_order, "sorts_hosts_by_number", lambda: is_numeric)
+    assert min("gpu9", "gpu10", key=lambda host: sort_name({}, host)) == first
+    assert sort_name({"rank_order": "text"}, "gpu9") == ""

@@ -42,12 +42,21 @@ def test_all_threads_save_at_one_call_and_a_notice_moves_the_job(cluster: Cluste
     assert first == second and len(first) == 8 and first[::2] == first[1::2]
 
 
-def test_a_worker_that_cannot_save_calls_the_save_off(cluster: Cluster, agents: list[OwnAgent]) -> None:
+@pytest.mark.parametrize(("order", "cause"), [("fill", "on node a, a worker could not save"), ("forget", "saved()")])
+def test_a_save_counts_only_if_each_worker_confirms_it(cluster, agents, order, cause):
     member = cluster.nodes[0]
-    agents[0].order("fill")
+    agents[0].order(order)
     agents[0].wait("done")
     call(member, "/rendezvous/save", {"run": "job"})
     failure = wait_for(
         "the outcome", lambda: call(member, "/rendezvous/describe", {"run": "job"})["run"].get("save_failure"), 30
     )
-    assert failure == "on node a, a worker could not save"
+    assert cause in failure
+
+
+def test_an_agent_with_save_points_says_that_it_can_save(cluster, agents):
+    def rounds():
+        answer = call(cluster.nodes[0], "/rendezvous/describe", {"run": "job", "members": True})
+        return [int(member.get("saves_in_round", 0)) for member in answer["members"]]
+
+    wait_for("both agents have said so", lambda: rounds() == [1, 1], 30)

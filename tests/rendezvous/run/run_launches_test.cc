@@ -113,6 +113,29 @@ TEST_F(RunLaunches, AnotherCommandStartsAfterASuccess) {
   EXPECT_EQ(round(), 2U);
 }
 
+TEST_F(RunLaunches, ALateNodeDoesNotEnterARunThatAnotherCommandHasOpened) {
+  succeed();
+  apply("late", "train");
+  apply("c", "evaluate");
+  v1::ReopenRequest request;
+  request.set_run("job");
+  request.set_by("late");
+  request.set_command_key("train");
+  EXPECT_EQ(send(Kind::kReopen, request).status.reason(), Reason::kOtherJob);
+  EXPECT_EQ(apply("d", "evaluate").run().state(), v1::FORMING);
+}
+
+TEST_F(RunLaunches, AJobWithoutAKeyTakesItsLostAgentsBackAfterAReplacement) {
+  come("a", "");
+  come("b", "");
+  lose("a");
+  lose("b");
+  come("c", "train");
+  EXPECT_NE(come("a", "", /*after_round=*/1).status.reason(), Reason::kOtherJob);
+  pass(100);
+  EXPECT_GE(round(), 2U);
+}
+
 TEST_F(RunLaunches, TheSameCommandStartsAfterAFailure) {
   start();
   close("a", "a worker has failed");

@@ -6,11 +6,10 @@ import math
 
 from rallypoint._agent.core import effects, events
 from rallypoint._agent.core.outage import NOTICE_SECONDS
-from rallypoint._agent.core.outcome import has_job_succeeded
+from rallypoint._agent.core.outcome import RESUME_SECONDS_MAX, has_job_succeeded
 from rallypoint._agent.core.roll_call import Call, Tally, Work
 from rallypoint._agent.core.step import END_SECONDS
-from rallypoint._agent.core.values import JobEnd, Round
-from rallypoint._agent.round_ends import costs_restart
+from rallypoint._agent.core.values import JobEnd, Round, costs_restart
 from rallypoint.errors import DeadlineExceeded, FailedPrecondition, NotFound, RallypointError, Unavailable
 from rallypoint.jobs import FINAL
 from sim_cluster import Message
@@ -302,8 +301,10 @@ class Membership:
         return {}
 
     def check_success(self) -> Steps:
+        end = self._clock.now + min(self._settings.join_seconds, RESUME_SECONDS_MAX)
         while self._node.state.outcome.is_success_doubted:
-            has_succeeded = has_job_succeeded((yield from self._node.call("Rendezvous/Describe", self.brief, 60.0)))
+            answer = yield from self._node.call("Rendezvous/Describe", self.brief, 60.0)
+            has_succeeded = has_job_succeeded(answer, self._clock.now < end)
             if has_succeeded is not None:
                 if has_succeeded:
                     return

@@ -7,7 +7,6 @@ membership     joins the run and receives its news; join_notices and join_errors
 leaving        tells the cluster that this node has finished or leaves, or closes the run
 embedded       runs the members of the backend rallypoint-embedded
 outages        has the waits of on_lost=peers and on_lost=continue; attendance carries the roll calls
-round_ends     finds out why a round has ended, and which node that costs a restart
 credentials    finds the agent's login, and keeps its password from the workers
 slurm          finds out whether the agent is Slurm's task
 job_key        hashes the command, by which agents of one job know each other

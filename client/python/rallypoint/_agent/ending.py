@@ -15,6 +15,7 @@ from .._visible import visible
 from .._worker.compat import Compat
 from .core import events
 from .core.hold import Hold
+from .core.roll_call import Work
 from .ending_rule import Action, Cause, NextRound, Situation, WorkerState, decide, reason_to_spare
 from .failures import shortened
 from .leftovers import Leftovers
@@ -111,14 +112,14 @@ class Ending:
 
     def spare_leftovers(self) -> None:
         """Waits for what the ended workers have left saving. A script that has outlived its shell is then killed."""
-        began, writes, has_told = time.monotonic(), dict[int, Writes](), False
+        began, has_told, limits = time.monotonic(), False, self._limits
+        limit = min(limits.save_seconds, limits.grace_seconds if limits.is_grace_chosen else math.inf)
         while self._awaits_leftovers and (pids := self._leftovers.find()):
             self._processes.adopt(pids)
             scripts, seconds = list(filter(self._is_script, pids)), time.monotonic() - began
-            writings = (writes.setdefault(pid, Writes(pid)).look() for pid in pids)
-            save = next((one.text for one in writings if one and (not one.is_on_trial or seconds < 2)), "")
-            is_due = save or (scripts and seconds < self._limits.grace_seconds)
-            if not is_due or seconds >= self._limits.save_seconds or self._hold_state() == Hold.LOST:
+            save = "" if self._is_told_to_stop and not scripts else self._leftovers.save(pids, seconds)
+            is_due = save or (scripts and seconds < limits.grace_seconds)
+            if not is_due or seconds >= limit or self._hold_state() == Hold.LOST:
                 send([pid for script in scripts for pid in descendants(script)], signal.SIGKILL)
                 break
             reason = f"a process of an ended worker {visible(save) or 'still runs the script'}"
@@ -130,16 +131,13 @@ class Ending:
         self._awaits_leftovers = False
         self._core.post(events.WorkersGone())
 
-    def kill_leftovers(self) -> None:
-        """Call it before the next round, whose workers need the memory of the devices."""
-
-        def kill() -> list[int]:
-            self._leftovers.look_again()
-            send(pids := self._leftovers.find(), signal.SIGKILL)
-            return pids
-
+    def end_leftovers(self) -> None:
+        """The check of the node and the next workers need the memory of the devices."""
         self.spare_leftovers()
-        self._await_death(kill)
+        if not self._is_told_to_stop:
+            if names := visible(self._leftovers.names()):
+                log.warning("run %s: the ended workers have left %s, which are killed", self._membership.run, names)
+            self._await_death(self._leftovers.kill)
 
     def _is_script(self, pid: int) -> bool:
         has_probe = any(os.path.exists(f"{worker.folder}/{pid}.socket") for worker in self._workers[:1])
@@ -161,9 +159,8 @@ class Ending:
 
     def have_workers(self) -> bool:
         """Any thread may ask."""
-        return any(worker.is_alive() for worker in self._ranks()) or (
-            self._awaits_leftovers and bool(self._leftovers.find())
-        )
+        awaits_leftovers = self._awaits_leftovers and self._core.state.outcome.work != Work.FINISHED
+        return any(worker.is_alive() for worker in self._ranks()) or bool(awaits_leftovers and self._leftovers.find())
 
     def _ranks(self) -> list[Worker]:
         return [*self._workers, *self._scripts.values()]

@@ -222,8 +222,9 @@ class Failures:
     def _round_end(self) -> Message:
         """Returns the RoundEnd of these workers' round. It is empty if the cluster has none, or does not answer."""
         with contextlib.suppress(RallypointError):
-            request = {"run": self._membership.run, "node": self._membership.name, "brief": True}
-            ended: Message = self._membership.call("Rendezvous/Describe", request, 5.0).get("ended") or {}
+            ended: Message = (
+                self._membership.call("Rendezvous/Describe", self._membership.brief, 5.0).get("ended") or {}
+            )
             return ended if int(ended.get("round", 0)) == self._round else {}
         return {}
 

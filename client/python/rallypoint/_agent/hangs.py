@@ -27,7 +27,7 @@ from .evidence import NodeEvidence
 from .failures import log_exception
 from .hooks import WorkerHooks
 from .membership import Membership, Message, log
-from .processes import descendants
+from .processes import descendants, read_proc
 from .samples import Sampler
 from .victims import has_lost_peers, is_consequence, open_exception
 from .worker import Worker, observe
@@ -37,8 +37,7 @@ _FOLDER_BYTES_MAX = 90  # The path of a Unix socket has at most 107.
 _POLL_SECONDS = 1.0
 _SAMPLE_SECONDS = 0.3  # A worker moves if it makes progress within this time.
 _HOLD_SECONDS = 300.0
-_UNIMPLEMENTED = 12  # gRPC's code
-_UPGRADE_SECONDS = 60.0  # An older cluster is asked again after this time.
+_RETRY_SECONDS_MAX = 60.0
 _PYTHON_START_SECONDS = 5.0  # An interpreter has started its probe by then.
 _WRAPPER_SECONDS = 60.0  # A wrapper may prepare for so long before it starts Python.
 _RECORDER_VARIABLES = ("TORCH_FR_BUFFER_SIZE", "TORCH_NCCL_TRACE_BUFFER_SIZE")
@@ -55,7 +54,7 @@ _DOES_NOT_EXIT = (
     "run %s: a thread or a child process may keep it alive. Only stall_timeout ends it, and the job then fails "
     "without a restart; '%s' has its stacks"
 )
-_environment_lock = threading.Lock()  # Agents in threads of one process share os.environ.
+environment_lock = threading.RLock()  # Agents in threads of one process share os.environ.
 
 
 def _is_python(entry_point: object) -> bool:
@@ -66,11 +65,8 @@ def _is_python(entry_point: object) -> bool:
 
 def _programs(worker: Worker) -> list[list[str]]:
     """Returns the command lines of the worker's processes."""
-    found = []
-    for pid in descendants(worker.pid):
-        with contextlib.suppress(OSError), open(f"/proc/{pid}/cmdline", errors="replace") as file:
-            found.append(file.read().split("\0"))
-    return found
+    commands = filter(None, (read_proc(pid, "cmdline") for pid in descendants(worker.pid)))
+    return [os.fsdecode(command).split("\0") for command in commands]
 
 
 def _recorder_variables() -> tuple[str, ...]:
@@ -87,7 +83,7 @@ class Diagnosis(WorkerHooks):
         self._membership, self._suspect_seconds = membership, suspect_seconds
         self._watch: _HangWatch | None = None
         self._own_variables: tuple[str, ...] = ()
-        with _environment_lock:  # Warm interpreters start before the first round.
+        with environment_lock:  # Warm interpreters start before the first round.
             self._switch_recorder_on()
 
     def _switch_recorder_on(self) -> None:
@@ -99,7 +95,7 @@ class Diagnosis(WorkerHooks):
     @contextlib.contextmanager
     def starting(self, agent: Any, group: Any) -> Iterator[None]:
         self.stopped()
-        with _environment_lock:
+        with environment_lock:
             self._switch_recorder_on()  # Another agent of this process may have ended.
             path = os.environ.get("PYTHONPATH")
             # A shell script may do something else if the variable is empty, as in ${PYTHONPATH:-/code}.
@@ -135,7 +131,7 @@ class Diagnosis(WorkerHooks):
 
     def close(self) -> None:
         self.stopped()
-        with _environment_lock:
+        with environment_lock:
             for name in self._own_variables:
                 os.environ.pop(name, None)
             self._own_variables = ()
@@ -177,15 +173,8 @@ class _HangWatch:
             except (FailedPrecondition, NotFound):  # The round is over, or the run has no job.
                 return
             except RallypointError as error:
-                if error.code == _UNIMPLEMENTED:
-                    if pause < _UPGRADE_SECONDS and self._membership.wants_stall_limit:
-                        text = (
-                            "run %s: stall_timeout has no effect until all members know cluster version 5; upgrade them"
-                        )
-                        log.warning(text, self._membership.run)
-                    self._news, known, pause = None, {}, _UPGRADE_SECONDS
                 self._is_stopped.wait(0.5 if isinstance(error, DeadlineExceeded) else pause)
-                pause = min(2 * pause, _UPGRADE_SECONDS)
+                pause = min(2 * pause, _RETRY_SECONDS_MAX)
                 continue
             self._news, pause = news, 0.5
             self._changed.set()
@@ -217,7 +206,7 @@ class _HangWatch:
                 pass
             except Exception:  # noqa: BLE001 (A newer PyTorch may write another format.)
                 log.exception("run %s: the workers could not be diagnosed", self._membership.run)
-                self._is_stopped.wait(_UPGRADE_SECONDS)
+                self._is_stopped.wait(_RETRY_SECONDS_MAX)
             self._changed.wait(max(0.05, min(_POLL_SECONDS, limit / 3)))
             self._changed.clear()
 

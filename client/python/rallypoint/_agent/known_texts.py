@@ -11,11 +11,6 @@ def is_failed_check(health_reason: str) -> bool:
     return health_reason.startswith(CHECK_FAILED)
 
 
-def is_worker_failure(cause: str) -> bool:
-    """Clusters before version 3 report why a round has ended only in words."""
-    return cause.startswith("a worker on node ")
-
-
 def is_plain_cancellation(cause: str) -> bool:
     """Returns True for the cause of a job that was cancelled without one."""
     return cause == "cancelled"

@@ -13,14 +13,14 @@ from .._visible import visible
 from ..errors import FailedPrecondition, NotFound, RallypointError, Unavailable
 from .core import effects, events
 from .core.messages import RunResponse
-from .core.outcome import has_job_succeeded
+from .core.outcome import RESUME_SECONDS_MAX, has_job_succeeded
+from .core.roll_call import Work
 from .core.step import END_SECONDS
 from .membership import Membership, Message, log
-from .round_ends import names_in
 
 _POLL_SECONDS = 0.25
 _OUTCOME_POLL_SECONDS, _OUTCOME_CALL_SECONDS = 0.5, 60.0
-_FINISH_TRY_SECONDS = 5.0
+_FINISH_TRY_SECONDS, _LAST_LEAVE_SECONDS = 5.0, 3.0
 _FINISH_WAITS = (
     "run %s: the workers have finished, but the cluster does not answer; this agent tries for up to %.0f s, so that "
     "other nodes are not restarted (with on_lost=peers, it would exit when all have finished)"
@@ -37,11 +37,10 @@ class Leaving:
         self._leave_lock = threading.Lock()
 
     def _is_alone(self) -> bool:
-        answer = self._membership.call(
-            "Rendezvous/Describe", {"run": self._settings.run, "node": self._settings.name, "brief": True}
+        answer = self._membership.call("Rendezvous/Describe", self._membership.brief)
+        return int(answer["nodes_present"]) == sum(
+            row["state"] != "MEMBER_STATE_UNSPECIFIED" for row in answer["members"]
         )
-        names = names_in(answer, "WAITING", "SEATED", "SPARE", "DONE")
-        return int(answer.get("nodes_present", len(names))) == len(names & {self._settings.name})
 
     def finish(self, seconds: float, unless_notice: bool) -> bool:
         """Reports that the workers have ended well. Returns False if they must run again (core/outcome.py).
@@ -81,13 +80,20 @@ class Leaving:
             self._leave_lock.release()
         if not self._core.post(events.Leaving()):
             self._leave_sent.wait(seconds)
-            self._outages.close()  # A finished agent still attends roll calls.
+            self.end_roll_calls()
             return
         try:
             self._membership.stop()  # A join that is sent again would undo the leave.
             self._send_leave(reason, seconds)
         finally:
             self._leave_sent.set()
+
+    def end_roll_calls(self) -> None:
+        """A finished agent has attended them until now, so the cluster keeps the ranks until it hears this."""
+        has_attended = self._outages.has_roll_calls and self._core.state.outcome.work == Work.FINISHED
+        self._outages.close()
+        if has_attended:
+            self._send_leave("its workers have ended", _LAST_LEAVE_SECONDS)
 
     def _send_leave(self, reason: str, seconds: float, **fields: bool) -> Message:
         request = {
@@ -138,11 +144,12 @@ class Leaving:
     def check_success(self) -> None:
         """For a finished agent. Raises torch's RendezvousError unless it may exit with 0."""
         membership, has_told = self._membership, False
+        end = time.monotonic() + min(membership.join_seconds, RESUME_SECONDS_MAX)
         if not self._core.state.outcome.is_success_doubted:
             return
-        request, cause = {"run": membership.run, "node": membership.name, "brief": True}, membership.end_cause
+        cause = membership.end_cause
         try:
-            while (has_succeeded := has_job_succeeded(answer := self._describe(request))) is None:
+            while (has_succeeded := has_job_succeeded(answer := self._describe(), time.monotonic() < end)) is None:
                 if not has_told:
                     log.warning(
                         "run %s: %s; this node has finished, and waits for the job's end", membership.run, cause
@@ -156,8 +163,10 @@ class Leaving:
             text = f"the workers of this node have finished, but job {membership.run} has not succeeded"
             raise rendezvous_api().RendezvousError(f"{text}: {visible(cause or '')}")
 
-    def _describe(self, request: Message) -> RunResponse:
-        return cast(RunResponse, self._membership.call("Rendezvous/Describe", request, _OUTCOME_CALL_SECONDS))
+    def _describe(self) -> RunResponse:
+        return cast(
+            RunResponse, self._membership.call("Rendezvous/Describe", self._membership.brief, _OUTCOME_CALL_SECONDS)
+        )
 
     def leave_after_signal(self) -> None:
         self.execute(self._core.state.outcome.leave_after_signal)
@@ -165,6 +174,6 @@ class Leaving:
     def close_run(self, reason: str) -> None:
         self._outages.end_round()
         try:
-            self._membership.agent.do("close", reason=reason, succeeded=False)
+            self._membership.agent.do("close", reason=self._membership.without_token(reason), succeeded=False)
         except RallypointError as error:
             log.warning("run %s: the cluster was not told that the job has ended: %s", self._settings.run, error)

@@ -14,13 +14,13 @@ from .._times import parse_seconds
 from ..conf import _LIGHTHOUSE_KEYS
 from ..errors import DeadlineExceeded, InvalidArgument, RallypointError, Unavailable, error_of
 from ..security import Security
+from .core.values import UNIMPLEMENTED
 
 _VARIABLE = "TORCHFT_LIGHTHOUSE"
 _HEARTBEAT = "/rallypoint.v1.Lighthouse/Heartbeat"
 _CALL_SECONDS = 2.0
 _REPLICAS_MAX = 1024
 _SECONDS_MAX = 24 * 3600
-_UNIMPLEMENTED = 12
 
 
 def _number(options: dict[str, Any], key: str, least: float, most: float) -> float:
@@ -95,7 +95,7 @@ class AgentLighthouse:
             pass  # The join waits for the cluster, and says why it is not there.
         except RallypointError as error:
             cause = str(error)
-            if error.code == _UNIMPLEMENTED:
+            if error.code == UNIMPLEMENTED:
                 cause = "this cluster has no Lighthouse; upgrade all members"
             elif error.reason == "PERMISSION_DENIED":
                 cause += "; the agent needs the rights on a job of that name, which a token for another run lacks"

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
 import secrets
 import time
 from collections.abc import Callable
@@ -19,6 +20,7 @@ from .._worker.compat import Compat, read_compat
 from ..errors import (
     DeadlineExceeded,
     FailedPrecondition,
+    InvalidArgument,
     NotFound,
     PermissionDenied,
     RallypointError,
@@ -29,7 +31,7 @@ from ..jobs import FINAL
 from ..security import Security
 from .core import effects, events
 from .core.step import State
-from .core.values import SAVE_SECONDS, JobEnd, Round, Settings
+from .core.values import SAVE_SECONDS, JobEnd, Round, Settings, costs_restart
 from .driver import Driver, log, start_thread
 from .join_errors import access_error, end_error, refusal_error, silence_error
 from .join_notices import JoinNotices
@@ -37,7 +39,6 @@ from .node_check import NodeCheck
 from .node_facts import node_facts
 from .outages import Outages
 from .reopening import reopen_run
-from .round_ends import costs_restart, has_caused_end, previous_from_history
 from .slurm import is_task_of_step
 
 __all__ = ["Embedding", "Membership", "Message", "Round", "log"]
@@ -89,12 +90,12 @@ class Membership:
         self.settings = _core_settings(settings, options, embedding)
         self.run, self.name, self.incarnation = self.settings.run, self.settings.name, self.settings.incarnation
         self.join_seconds = self.settings.join_seconds
+        self.brief = {"run": self.run, "node": self.name, "brief": True}  # a request for Describe
         self.wants_stall_limit = bool(settings["config"].get("stall_ms"))
         self.asks_for_diagnosis = self.wants_stall_limit or bool(options.get("diagnosis"))
         self._check = NodeCheck(self, settings.get("job_key", ""), options)
         self._notices, self._agent_settings = JoinNotices(self.run, settings["config"]), settings
         self.command = self._notices.command
-        self.before_join: Callable[[], None] = lambda: None
         self._job_token = ""  # of embedded members
         self.native = _native.Native(endpoints, for_agents=True, security=security)
         node = {**settings["node"], "incarnation": self.incarnation}
@@ -201,8 +202,13 @@ class Membership:
     # ---- calls ----
 
     def call(self, method: str, request: Message, timeout: float | None = None, key: Any = None) -> Message:
+        request = json.loads(self.without_token(json.dumps(request))) if self._job_token else request
         answer: Message = self.native.call("/rallypoint.v1." + method, request, timeout, repeatable=True, key=key)
         return answer
+
+    def without_token(self, text: str) -> str:
+        """A worker's error may quote its environment, and the job's history ends up in saved reports."""
+        return text.replace(self._job_token, "TOKEN") if self._job_token else text
 
     def _execute_call(self, call: effects.Call) -> Message:
         return self.call(call.method, dict(call.request), call.timeout, call.needs_key or None)
@@ -261,9 +267,6 @@ class Membership:
         urls = self.native.security.urls(list(dict.fromkeys([self.native.endpoint(), *self.native.endpoints])))
         self._notices.announce_console(list(filter(None, urls)), self._job_token)
 
-    def _brief(self) -> Message:
-        return {"run": self.run, "node": self.name, "brief": True}
-
     # ---- joining ----
 
     def open(self, reopen: bool | None) -> None:
@@ -293,10 +296,12 @@ class Membership:
             return
         if reopen is False or (reopen is None and end.state == "CANCELLED"):
             raise self._exit_at(end)
-        # No node may have joined the job. And if another job has opened the run, the join says so.
-        with contextlib.suppress(NotFound, FailedPrecondition):
-            if obstacle := reopen_run(self, self._agent_settings, self.join_seconds, is_forced=bool(reopen)):
-                raise self._exit_at(end, obstacle)
+        try:
+            with contextlib.suppress(NotFound):  # No node may have joined the job.
+                if obstacle := reopen_run(self, self._agent_settings, self.join_seconds, is_forced=bool(reopen)):
+                    raise self._exit_at(end, obstacle)
+        except FailedPrecondition as error:  # Another job has opened the run.
+            raise refusal_error(error.code, str(error), error.reason) from None
         log.info("%s; this launch runs it again", end)
 
     def _job_end(self) -> JobEnd | None:
@@ -306,24 +311,20 @@ class Membership:
             state = job["state"].removeprefix("JOB_")
             return JobEnd(self.run, state, job["cause"]) if state in FINAL else None
         with contextlib.suppress(NotFound):  # A run can outlive its job.
-            run = self.call_patiently("Rendezvous/Describe", self._brief())["run"]
+            run = self.call_patiently("Rendezvous/Describe", self.brief)["run"]
             return JobEnd(self.run, "CLOSED", run["cause"]) if run["state"] == "CLOSED" else None
         return None
 
     def join(self) -> Round:
         """Waits for a seat in a new round."""
         outcome = self.state.outcome
-        if (
-            outcome.job_end is not None and not outcome.was_refused
-        ):  # A new launch may have opened the run during a save.
+        if outcome.job_end is not None and not outcome.was_refused:  # A new launch may have opened the run meanwhile.
             raise self._exit_at(outcome.job_end)
-        if not self.is_closed:
-            self.before_join()
         answer = self._ask_for_seat()
         if not self.round.number and not self._notices.are_settings_confirmed:
             self._look_at_run()
         self._notices.seated(answer["differences"])
-        previous = answer.get("previous") or previous_from_history(self, self.round.number)
+        previous = answer.get("previous") or {}
         self.core.post(events.Seated(previous.get("cause", ""), costs_restart(previous)))
         return self.round
 
@@ -388,8 +389,8 @@ class Membership:
 
     def _look_at_run(self) -> None:
         try:
-            answer = self.call_patiently("Rendezvous/Describe", self._brief())
-        except NotFound:  # The join has not arrived yet.
+            answer = self.call_patiently("Rendezvous/Describe", self.brief)
+        except (NotFound, Unauthenticated):  # The join has not arrived yet, or its answer will name the cause.
             return
         rows = (row for row in answer["members"] if int(row["node"]["incarnation"]) == self.incarnation)
         own = next(rows, None)
@@ -415,7 +416,7 @@ class Membership:
     def _has_belonged(self) -> bool:
         """A closed run keeps the agents that it had."""
         with contextlib.suppress(NotFound):
-            rows = self.call_patiently("Rendezvous/Describe", self._brief())["members"]
+            rows = self.call_patiently("Rendezvous/Describe", self.brief)["members"]
             return any(int(row["node"]["incarnation"]) == self.incarnation for row in rows)
         return False
 
@@ -426,9 +427,19 @@ class Membership:
         return end_error(end, detail or ("this agent had no part in that" if end.state == "SUCCEEDED" else ""))
 
     def is_to_blame(self) -> bool:
-        """Waits for the final cause of the round's end. This node's workers must have ended."""
+        """Returns whether a worker of this node ended the round, and that costs a restart. The workers must have ended.
+
+        When a machine dies, the workers of other nodes fail before the cluster notices the death. So the node that
+        reported the first failure waits here until each other node has rejoined or was found lost.
+        """
         self._check.start()  # The other nodes run their checks before they rejoin.
-        return has_caused_end(self, self.round.number)
+        try:
+            request = {**self.brief, "cause_of_round": self.round.number}
+            ended = self.hold("Rendezvous/Describe", request).get("ended") or {}
+        except (NotFound, InvalidArgument):  # The cluster has lost its data.
+            return False
+        is_costly = int(ended.get("round", 0)) == self.round.number and costs_restart(ended)
+        return is_costly and (ended["reporter"] or ended["culprit"]) == self.name
 
     def stop(self) -> None:
         """Ends the session without telling the cluster."""

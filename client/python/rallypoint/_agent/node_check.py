@@ -42,8 +42,8 @@ def _reason_of(outcome: Outcome) -> str:
     return f"{CHECK_FAILED} ({outcome.failure})" + (said and f": {said}")
 
 
-class CheckedNode(Protocol):
-    """All that a check needs of the node that owns it. The check changes none of these fields."""
+class Node(Protocol):
+    """All that the steps before a join need of the membership. They change none of these fields."""
 
     run: str
     name: str
@@ -58,13 +58,13 @@ class CheckedNode(Protocol):
     def end_cause(self) -> str | None:
         """None until the node's last round is over."""
 
-    def call(self, method: str, request: dict[str, Any], timeout: float) -> object: ...
+    def call(self, method: str, request: dict[str, Any], timeout: float) -> dict[str, Any]: ...
 
-    def call_patiently(self, method: str, request: dict[str, Any]) -> object: ...
+    def call_patiently(self, method: str, request: dict[str, Any]) -> dict[str, Any]: ...
 
 
 class NodeCheck:
-    def __init__(self, node: CheckedNode, job_key: str, options: dict[str, Any]) -> None:
+    def __init__(self, node: Node, job_key: str, options: dict[str, Any]) -> None:
         """Without a check_command, this object only withdraws what an earlier agent of the node has reported."""
         self.failure = ""  # the reason, if the last result was a failure
         self._node, self._job_key = node, job_key
@@ -110,10 +110,7 @@ class NodeCheck:
             log.warning(text, node.run, self._command.seconds_left)
         while self._command is not None:
             self._wait(self._seconds)
-        while not self._report():  # Before cluster version 5, only a join creates the run.
-            self._check_patience()
-            time.sleep(0.5)
-            self._advance()
+        self._report()
 
     def while_waiting(self) -> None:
         """Must be called often while the node waits for a seat."""
@@ -174,19 +171,15 @@ class NodeCheck:
         with contextlib.suppress(RallypointError):  # The node may have lost its seat.
             node.call("Rendezvous/Promise", request, 5.0)
 
-    def _report(self) -> bool:
-        """Tells the cluster the last result. Returns False if that is a failure and the run does not exist."""
+    def _report(self) -> None:
+        """Tells the cluster the last result. Only a failure creates the run."""
         if self._is_reported:
-            return True
+            return
         node = self._node
         request = {"run": node.run, "node": node.name, "healthy": not self.failure}
         if self.failure:
             valid_ms = int((self._retry_seconds + self._seconds + _MARGIN_SECONDS) * 1000)
             request.update(reason=self.failure, valid_ms=valid_ms, create_for_job_key=self._job_key)
-        try:
+        with contextlib.suppress(NotFound):
             node.call_patiently("Rendezvous/Health", request)
-        except NotFound:
-            if self.failure:
-                return False
         self._is_reported = True
-        return True

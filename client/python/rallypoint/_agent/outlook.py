@@ -9,11 +9,10 @@ from ..errors import RallypointError
 from .core.events import JobEnded
 from .core.hosts import Members
 from .core.messages import Verdict
-from .core.values import JobEnd
+from .core.values import JobEnd, costs_restart
 from .ending_rule import Cause, NextRound
 from .known_texts import NO_RESTART_LEFT
 from .membership import Membership, Message
-from .round_ends import costs_restart
 
 _CALL_SECONDS = 2.0
 _PAUSE_SECONDS = 0.2

@@ -22,24 +22,26 @@ from typing import IO
 _GUARD_CHECK_SECONDS = 0.15
 
 
+def read_proc(pid: int | str, name: str) -> bytes:
+    """Returns nothing if there is no such process."""
+    with contextlib.suppress(OSError), open(f"/proc/{pid}/{name}", "rb") as file:
+        return file.read()
+    return b""
+
+
 def descendants(pid: int) -> list[int]:
     """Returns the process and all processes below it, parents first."""
     found = [pid]
     for parent in found:
         with contextlib.suppress(OSError):
             for task in os.listdir(f"/proc/{parent}/task"):
-                with contextlib.suppress(OSError), open(f"/proc/{parent}/task/{task}/children") as file:
-                    found += [int(child) for child in file.read().split()]
+                found += map(int, read_proc(parent, f"task/{task}/children").split())
     return found
 
 
-def status_fields(pid: int) -> list[str]:
+def status_fields(pid: int | str) -> list[str]:
     """Returns those of /proc/PID/stat that follow the name, or nothing if there is no such process."""
-    try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            return file.read().rpartition(b")")[2].decode().split()
-    except OSError:
-        return []
+    return read_proc(pid, "stat").rpartition(b")")[2].decode().split()
 
 
 def _status_field(pid: int, index: int) -> str | None:
@@ -58,11 +60,7 @@ def _is_stopped(pid: int) -> bool:
 
 def frees_shared_memory(pid: int) -> bool:
     """Such a helper must survive the workers, or their shared memory would stay allocated."""
-    try:
-        with open(f"/proc/{pid}/cmdline", "rb") as file:
-            command = file.read()
-    except OSError:
-        return False
+    command = read_proc(pid, "cmdline")
     return b"resource_tracker" in command or b"torch_shm_manager" in command
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from ..errors import DeadlineExceeded, Unavailable
 from .driver import log
-from .round_ends import Node
+from .node_check import Node
 
 _REPEAT_SECONDS = 1.0  # The cluster counts an agent for 5 s.
 _LAST_CALL_SECONDS_MIN = 60.0

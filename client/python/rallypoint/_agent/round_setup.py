@@ -110,7 +110,7 @@ class RoundSetup:
         """No workers of a round start before `check_round` has returned on all its nodes."""
         self._check_round = check_round
         self._aliases: list[str] = []  # of the address that rank 0 offers
-        self.has_older_agents = False  # The round may have agents with the plug-in of release 0.1.0.
+        self.lacks_job = False  # The cluster has more runs than it keeps jobs for, so it has no barrier.
         self._is_uniform = False  # All its agents have the same PyTorch and the same gloo switches.
         self._membership, self._is_local, self._master = membership, options.get("store") == "local", master
         self._clients: list[str] = options.get("store_clients", [])
@@ -276,14 +276,13 @@ class RoundSetup:
             request = {"job": membership.run, "attempt": round_.attempt, "name": "rallypoint/agents"}
             membership.hold("Jobs/Barrier", {**request, "party": membership.name, "size": round_.nodes})
             have_met = True
-        except NotFound:  # The cluster has more runs than it keeps jobs for.
+        except NotFound:
             have_met = False
-        # An older plug-in on rank 0 offers nothing.
         request = {**table, "operation": "STORE_GET", "keys": [master_key, *counters], "no_wait": have_met}
-        master, total, count, knocking, *peers = map(base64.b64decode, membership.hold("Store/Call", request)["values"])
+        master, _, count, knocking, *peers = map(base64.b64decode, membership.hold("Store/Call", request)["values"])
         self._peers = int(peers[0] or 0) if peers and have_met else 0
         self._is_uniform = have_met and int(count or 0) == round_.nodes
-        self.has_older_agents = not have_met or int(total or 0) != round_.nodes
+        self.lacks_job = not have_met
         if not have_met or int(knocking or 0) != round_.nodes:
             self._knocks.admit_all("not all agents of the round tell their addresses")
         found = json.loads(master or "null")

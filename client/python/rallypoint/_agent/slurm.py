@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import pathlib
 
-from .processes import descendants
+from .processes import descendants, read_proc
 
 _SHELLS = ("sh", "bash", "dash", "ash", "ksh", "zsh", "csh", "tcsh", "fish")
 
@@ -26,11 +24,9 @@ def shell_warning() -> str:
     pid = _task_pid()
     if pid is None or "SLURM_PTY_PORT" in os.environ or os.isatty(0) or os.getpid() not in descendants(pid)[1:]:
         return ""
-    with contextlib.suppress(OSError):
-        program = pathlib.Path(f"/proc/{pid}/cmdline").read_text(errors="replace").partition("\0")[0]
-        if (name := os.path.basename(program).lstrip("-")) in _SHELLS:
-            return (
-                f"a shell ({name}) stands between Slurm and this agent. Slurm usually signals only that shell, so "
-                "nothing is saved at a time limit or a preemption; start the agent with 'exec torchrun'"
-            )
-    return ""
+    name = os.path.basename(os.fsdecode(read_proc(pid, "cmdline")).partition("\0")[0]).lstrip("-")
+    text = (
+        f"a shell ({name}) stands between Slurm and this agent. Slurm usually signals only that shell, so "
+        "nothing is saved at a time limit or a preemption; start the agent with 'exec torchrun'"
+    )
+    return text if name in _SHELLS else ""

@@ -33,7 +33,7 @@ from .core.workers import BEFORE_ENDING, BEFORE_STOP, Phase
 from .driver import start_thread
 from .ending import Ending, Limits
 from .failures import Failures
-from .hangs import Diagnosis
+from .hangs import Diagnosis, environment_lock
 from .hooks import WorkerHooks
 from .leaving import Leaving
 from .leftovers import Leftovers
@@ -146,8 +146,8 @@ class Supervisor:
 
     def _start_workers(self, original: Method, group: Any) -> Any:
         self._note_stop()
-        mark = os.environ[_MARK_VARIABLE] = secrets.token_hex(8)
-        with contextlib.ExitStack() as contexts:
+        with environment_lock, contextlib.ExitStack() as contexts:
+            mark = os.environ[_MARK_VARIABLE] = secrets.token_hex(8)
             contexts.callback(os.environ.pop, _MARK_VARIABLE, None)
             for hook in self._hooks:
                 contexts.enter_context(hook.starting(self._agent, group))
@@ -161,7 +161,6 @@ class Supervisor:
         self._processes, self._failures, self._workers, self._exit_codes = processes, failures, workers, []
         leftovers = Leftovers(pids.values(), f"{_MARK_VARIABLE}={mark}")
         self._ending = Ending(self._membership, workers, processes, leftovers, self._saves, self._limits)
-        self._membership.before_join = self._ending.kill_leftovers
         self._core.post(events.WorkersStarted(len(ids), self._agent.shutdown_seconds, len(pids) == len(ids)))
         self._sees_close = self._agent.call_before_close(self._end_workers)
         if pids and self._membership.settings.is_fenced:  # Until then, the workers would survive this agent.
@@ -208,7 +207,7 @@ class Supervisor:
 
     def _needs_torch_barrier(self) -> bool:
         """That barrier uses the store, which ends when the last node has finished."""
-        return self._setup.has_older_agents or not self._agent.has(Feature.EXIT)
+        return self._setup.lacks_job or not self._agent.has(Feature.EXIT)
 
     def _report_last_steps(self) -> None:
         if self._steps is not None:
@@ -272,7 +271,7 @@ class Supervisor:
         self._failures.note_result({rank: (one.exitcode, one.error_file) for rank, one in result.failures.items()})
         self._failures.report(patiently=True)
         self._report_last_steps()
-        self._spare_leftovers()
+        self._end_leftovers()
         if not is_excused and membership.is_to_blame():
             if not has_restarts:
                 self._core.post(events.RestartsUsedUp(self._final_cause()))
@@ -336,13 +335,13 @@ class Supervisor:
         if not self._sees_close:
             self._kill_before_signal()
         original(*arguments, **named)
-        self._spare_leftovers()
+        self._end_leftovers()
         self._note_stop()
 
-    def _spare_leftovers(self) -> None:
+    def _end_leftovers(self) -> None:
         """What a finished script has left running is its own business."""
         if self._ending is not None and self._core.state.outcome.work != Work.FINISHED:
-            self._ending.spare_leftovers()
+            self._ending.end_leftovers()
 
     def _note_stop(self) -> None:
         if self._core.state.workers.phase in BEFORE_STOP:
@@ -379,8 +378,8 @@ class Supervisor:
             return  # PyTorch 1.13 also waits after a failure, but the other nodes end only when the run is closed.
         membership, seconds = self._membership, self._agent.exit_barrier_seconds
         deadline = time.monotonic() + seconds
-        if self._setup.has_older_agents:
-            original()  # They wait there.
+        if self._setup.lacks_job:
+            original()
         self._agent.enter_exit_barrier()
         self._leaving.finish(max(seconds, 30.0), unless_notice=False)
         self._core.post(events.WaitsAtExit(self._setup.serves_others and membership.round.nodes > 1))

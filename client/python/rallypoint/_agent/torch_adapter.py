@@ -6,6 +6,7 @@ cannot import this module, and works without any of its names, so those are only
 
 from __future__ import annotations
 
+import argparse
 import contextlib
 import dataclasses
 import enum
@@ -15,6 +16,7 @@ import os
 import pkgutil
 import signal
 import sys
+import types
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -204,15 +206,25 @@ def launched_command() -> list[str] | None:
     if not {"entrypoint", "args"} <= variables.keys():
         return None
     entry, words = variables["entrypoint"], [_as_word(value) for value in variables["args"]]
-    name = entry if isinstance(entry, str) else getattr(entry, "__qualname__", _as_word(entry))
+    name = _as_word(entry)
     if name == os.environ.get("PYTHON_EXEC", sys.executable) and words[:1] == ["-u"]:
         return words[1:]
     return words if name == "run_script_path" else [name, *words]
 
 
-def _as_word(value: object) -> str:
-    """The text of another object may hold its address, which differs in each process."""
-    return str(value) if isinstance(value, (str, int, float, os.PathLike)) else type(value).__name__
+def _as_word(value: Any, depth: int = 6) -> str:
+    """Other objects count by their names, because their text may hold an address, which differs in each process."""
+    if isinstance(value, (str, int, float, os.PathLike)):
+        return str(value)
+    if isinstance(value, functools.partial):
+        value = value.func, value.args, value.keywords
+    elif isinstance(value, (argparse.Namespace, types.SimpleNamespace)) or dataclasses.is_dataclass(type(value)):
+        value = getattr(value, "__dict__", value)
+    if isinstance(value, Mapping) and depth:
+        return str(sorted(_as_word(item, depth - 1) for item in value.items()))
+    if isinstance(value, (list, tuple)) and depth:
+        return str([_as_word(item, depth - 1) for item in value])
+    return str(getattr(value, "__qualname__", type(value).__name__))
 
 
 def dialect() -> str:

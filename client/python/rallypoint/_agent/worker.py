@@ -14,7 +14,7 @@ import socket
 import time
 from typing import Any
 
-from .processes import descendants
+from .processes import descendants, status_fields
 from .writes import Writes
 
 Frame = tuple[str, int, str]  # file, line, function
@@ -31,12 +31,8 @@ _DUMPED_FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 
 def _stat(pid: int | str) -> tuple[str, float]:
     """Returns the state of the process, and the CPU seconds of it and of its ended children."""
-    try:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            fields = file.read().rpartition(b")")[2].split()
-        return fields[0].decode(), sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
-    except (OSError, IndexError):
-        return "X", 0.0
+    fields = status_fields(pid) or ["X"]
+    return fields[0], sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def cpu_seconds_below(pid: int) -> float:

@@ -113,13 +113,17 @@ class _File:
         return self.kind != Kind.LOG and self.status.st_size > 0 and now - self.found_at < _SECOND_LOOK_SECONDS
 
 
-def _open_files(pid: int) -> Iterator[tuple[str, str]]:
-    """Yields the link in /proc and the path of each file that the process may write."""
+def checkpoint_read_by(pid: int) -> str:
+    return next((path for _, path in _open_files(pid, is_writable=False) if _CHECKPOINT_WORD.search(path)), "")
+
+
+def _open_files(pid: int, is_writable: bool = True) -> Iterator[tuple[str, str]]:
+    """Yields the link in /proc and the path of each such file."""
     with contextlib.suppress(OSError):
         for number in os.listdir(f"/proc/{pid}/fd"):
             link = f"/proc/{pid}/fd/{number}"
             with contextlib.suppress(OSError):
-                if (path := os.readlink(link)).startswith("/") and _is_writable(pid, number):
+                if (path := os.readlink(link)).startswith("/") and _is_writable(pid, number) == is_writable:
                     yield link, path
 
 

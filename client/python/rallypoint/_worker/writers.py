@@ -69,8 +69,8 @@ def _busy_threads() -> set[threading.Thread]:
 
 
 def _waits_for_input(pid: int) -> bool:
-    is_reading = all(b"pipe_read" in _read(path) for path in glob.glob(f"/proc/{pid}/task/*/wchan"))
-    return is_reading and all(map(_waits_for_input, _children_of(pid)))
+    places = [_read(path) for path in glob.glob(f"/proc/{pid}/task/*/wchan")] or [b""]  # A kernel may lack the file.
+    return all(b"pipe_read" in place for place in places) and all(map(_waits_for_input, _children_of(pid)))
 
 
 def _busy_processes(orphans: set[int]) -> set[int]:

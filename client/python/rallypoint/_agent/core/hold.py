@@ -23,7 +23,7 @@ from . import events
 from .effects import Call, HostsSeen, ProbeHosts, Task
 from .fence import Fence
 from .hosts import Hosts, Members
-from .messages import DescribeRequest, HoldRequest, RunResponse
+from .messages import HoldRequest, RunResponse
 from .seat import Seat
 from .turn import Turn
 from .values import UNIMPLEMENTED, Round
@@ -150,10 +150,6 @@ class RoundHold:
                 self._extend(turn, seat, fence)
             elif is_new is not None:
                 self._give_up(turn, seat, fence)
-        elif self.refusal is not None:
-            has_seat = error is None and _has_seat(done.result, turn.settings.incarnation)
-            self._become(Hold.UNAVAILABLE if has_seat else Hold.LOST, turn, seat, fence)
-            self._end()
         elif error is None:
             answer: RunResponse = done.result
             self.has_job_ended = answer["run"]["state"] == "CLOSED"
@@ -189,14 +185,9 @@ class RoundHold:
             self._give_up(turn, seat, fence)
 
     def _give_up(self, turn: Turn, seat: Seat, fence: Fence) -> None:
-        is_lost = isinstance(self.refusal, FailedPrecondition)
-        if self.state == Hold.EXPIRED and not is_lost:
-            # A cluster that knows no holds waits for a seated node until rejoin_timeout.
-            request = DescribeRequest(run=turn.settings.run, node=turn.settings.name, brief=True)
-            self.task = turn.do(Call("Rendezvous/Describe", request, _LEASE_SECONDS))
-        else:
-            self._become(Hold.LOST if is_lost else Hold.UNAVAILABLE, turn, seat, fence)
-            self._end()
+        is_lost = isinstance(self.refusal, FailedPrecondition) or self.state == Hold.EXPIRED
+        self._become(Hold.LOST if is_lost else Hold.UNAVAILABLE, turn, seat, fence)
+        self._end()
 
     def _become(self, state: Hold, turn: Turn, seat: Seat, fence: Fence) -> None:
         if state != Hold.LOST and turn.settings.embedded_hosts and self._is_job_over(seat):
@@ -208,7 +199,3 @@ class RoundHold:
             self.resumed_at = turn.now
         if state != before and fence.frozen_since is None and (self.reason or state != Hold.UNAVAILABLE):
             turn.log(_NEWS[state])
-
-
-def _has_seat(answer: RunResponse, incarnation: int) -> bool:
-    return any(int(row["node"]["incarnation"]) == incarnation and row["state"] == "SEATED" for row in answer["members"])

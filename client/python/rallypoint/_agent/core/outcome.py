@@ -22,14 +22,16 @@ from .values import JobEnd
 from .workers import Phase
 
 _LEAVE_SECONDS, _SIGNAL_LEAVE_SECONDS = 30.0, 3.0
+RESUME_SECONDS_MAX = 300.0  # for an interrupted round; a finished agent of c10d waits as long for the others
 
 
-def has_job_succeeded(answer: RunResponse) -> bool | None:
+def has_job_succeeded(answer: RunResponse, is_patient: bool) -> bool | None:
     """For a finished agent whose round has broken. Returns None while the other nodes can go on without it."""
     run = answer["run"]
     if run["state"] == "CLOSED":
         return run["succeeded"]
-    return None if answer["nodes_present"] >= run["config"]["min_nodes"] else False
+    may_resume = is_patient and int(run["interrupted_attempt"])
+    return None if may_resume or answer["nodes_present"] >= run["config"]["min_nodes"] else False
 
 
 @dataclasses.dataclass

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from typing import Any
 
 from ..._visible import visible
 from ..known_texts import is_plain_cancellation
@@ -49,3 +50,8 @@ class JobEnd:
     def __str__(self) -> str:
         has_cause = self.cause and not is_plain_cancellation(self.cause)
         return f"job {self.job} {_VERBS[self.state]}" + (f": {visible(self.cause)}" if has_cause else "")
+
+
+def costs_restart(end: dict[str, Any]) -> bool:
+    """Takes a RoundEnd. A hang, and a failure after which a spare takes the culprit's seat, cost only the budget."""
+    return end.get("kind") == "WORKER_FAILED" and not end.get("hung") and not end.get("replaced")

@@ -39,7 +39,6 @@ class _Answer:
     connection_error: str = ""
     call_error: str = ""
     objection: str = ""  # why this agent must neither join that member nor add one to its cluster
-    has_ended: bool = False  # The objection is that its launch has ended.
     has_leader: bool = False
     serves_other_job: bool = False
 
@@ -90,7 +89,7 @@ class Arrival:
                 raise rendezvous_api().RendezvousError(refusal)
             return refusal
         if objection := max(answer.objection for answer in answers.values()):
-            if self._keeper is not None and not has_leader and any(answer.has_ended for answer in answers.values()):
+            if self._keeper is not None and not has_leader and objection == _ENDED:
                 self._keeper.stop()  # Its member would keep the data of the ended launch, and this objection, for ever.
                 self._keeper = None
             return objection
@@ -150,8 +149,8 @@ def _ask(host: Host, settings: Settings) -> _Answer:
             status = client.status()
             if not int(status["raftAppliedIndex"]):  # A read would wait for the cluster's data.
                 return _Answer()
-            if _has_ended(client, settings.run):
-                return _Answer(objection=_ENDED, has_ended=True, has_leader=bool(int(status["leader"])))
+            if not settings.is_shared and _has_ended(client, settings.run):
+                return _Answer(objection=_ENDED, has_leader=bool(int(status["leader"])))
             return _Answer(has_leader=bool(int(status["leader"])))
         except Unauthenticated:
             return _Answer(serves_other_job=True) if _may_go_on(host) else _Answer(objection=_ENDED)

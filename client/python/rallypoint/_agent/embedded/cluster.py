@@ -60,7 +60,7 @@ class EmbeddedCluster:
             self.endpoints = [str(host) for host in self.settings.hosts]
             self._client = resources.enter_context(self.settings.connect(self.settings.hosts, _CALL_SECONDS))
             resources.callback(LocalUsers(self.settings, keeper).close)
-            self._presence = Presence(self._client, self.settings.run, self._is_host, self._claim)
+            self._presence = Presence(self._client, self._is_host, self._claim)
             resources.callback(self._presence.close)
             resources.enter_context(_restoring("RALLYPOINT_ENDPOINTS"))  # The agent sets it for its workers.
             self._resources = resources.pop_all()
@@ -131,7 +131,9 @@ class EmbeddedCluster:
             self._reporter.report(client, signal_number)
         self._presence.leave()
         with contextlib.suppress(RallypointError):
-            if others.is_closed or (others.are_present and self._ends_job(client, membership, signal_number)):
+            if self.settings.is_shared and stay == Stay.FOR_JOB:
+                departure.wait_for_agents(math.inf)
+            elif others.is_closed or (others.are_present and self._ends_job(client, membership, signal_number)):
                 departure.wait_for_agents(seconds)
             elif not others.are_present and len(self.endpoints) > 1:  # Another host may still be reading the report.
                 departure.wait_for_agents(_REPORT_SECONDS)

@@ -25,10 +25,9 @@ class LostHosts:
         return HostsSeen(2 * refusals > len(errors), task.asks_member and is_only_host_open and self._is_member_new())
 
     def _is_member_new(self) -> bool | None:
-        request = {"run": self._membership.run, "node": self._membership.name, "brief": True}
         try:
             with self._settings.connect(self._settings.hosts, _CALL_SECONDS) as client:
-                answer = client.call("/rallypoint.v1.Rendezvous/Describe", request, repeatable=True)
+                answer = client.call("/rallypoint.v1.Rendezvous/Describe", self._membership.brief, repeatable=True)
         except RallypointError as error:
             return None if is_outage(error) else isinstance(error, (NotFound, Unauthenticated))  # of another job
         return not int(answer["run"]["last_round"])

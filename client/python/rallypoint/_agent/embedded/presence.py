@@ -25,16 +25,15 @@ def count_agents(client: Client) -> int:
 
 
 def count_staying_hosts(client: Client) -> int:
-    agents = {item.key.rpartition(b"\0")[2] for item in client.range(_AGENTS, prefix=True, keys_only=True)}
-    return sum(item.key.rpartition(b"/")[2] in agents for item in client.range(_HOSTS, prefix=True))
+    names = [item.key.rpartition(b"/")[2] for prefix in (_HOSTS, _AGENTS) for item in client.range(prefix, prefix=True)]
+    return len(names) - len(set(names))
 
 
 class Presence:
     """The keys of one agent. Its thread writes them again if the members have lost them."""
 
-    def __init__(self, client: Client, run: str, is_host: Callable[[], bool], claim: RankClaim | None) -> None:
-        self._client, self._run, self._is_host, self._claim = client, run, is_host, claim
-        self._agents = f"{_AGENTS}{run}\0"
+    def __init__(self, client: Client, is_host: Callable[[], bool], claim: RankClaim | None) -> None:
+        self._client, self._is_host, self._claim = client, is_host, claim
         self._name = secrets.token_hex(8)
         self._lock = threading.Lock()  # protects the next three fields
         self._lease: Lease | None = None
@@ -46,7 +45,7 @@ class Presence:
 
     def leave(self) -> None:
         """This agent needs the members no longer. It may still run one."""
-        keys = [self._agents + self._name]
+        keys = [_AGENTS + self._name]
         if self._claim is not None:
             self._claim.close()
             if not self._is_host():  # A host's successor must wait until it can start a member of its own.
@@ -68,7 +67,7 @@ class Presence:
         with self._lock, contextlib.suppress(RallypointError):
             if self._lease is None or self._lease.lost:
                 self._lease, self._written = self._client.lease(_LEASE_SECONDS), set()
-            wanted = {self._agents: not self._has_left, _HOSTS: self._is_host()}
+            wanted = {_AGENTS: not self._has_left, _HOSTS: self._is_host()}
             for prefix in {prefix for prefix in wanted if wanted[prefix]} - self._written:
-                self._client.put(prefix + self._name, self._run, self._lease)
+                self._client.put(prefix + self._name, "", self._lease)
                 self._written.add(prefix)

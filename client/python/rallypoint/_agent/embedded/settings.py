@@ -38,6 +38,7 @@ class Settings:
     save_seconds: float
     conf: dict[str, Any]  # the keys of --rdzv_conf that the handler takes
     static: StaticLaunch | None
+    is_shared: bool  # Other groups of a Lighthouse may use the members.
 
     @property
     def port_option(self) -> str:
@@ -69,7 +70,7 @@ def _refuse_security(given: dict[str, Any]) -> None:
         found.append("protocol=https in --rdzv_conf")
     variables = [variable_of(name) for name in environment_settings() if name != "token"]  # of another job
     variables += [name for name in os.environ if name.startswith("TORCH_TCPSTORE_TLS_")]
-    found += [f"the variable {name}" for name in variables if os.environ[name] not in ("", "0")]
+    found += [f"the variable {name}" for name in variables if os.environ[name].lower() not in ("", *conf.FALSE_WORDS)]
     if found:
         raise InvalidArgument(
             "embedded members have neither TLS nor logins, so this backend cannot give the protection that "
@@ -115,12 +116,15 @@ def read_settings(params: Any, static_options: StaticOptions, resources: context
     )
     run = "default" if params.run_id in (None, "", "none") else str(params.run_id)
     min_nodes = int(params.max_nodes if static else params.min_nodes)  # Only then can each node have its rank.
+    # The groups of a Lighthouse share their members. They differ in their ids, and often in their sizes and arguments.
+    lighthouse = str(options.get("lighthouse", ""))
     if "job_key" in params.config:
-        key = slow_hash(run, [str(params.config["job_key"])])
+        key = slow_hash(lighthouse or run, [str(params.config["job_key"])])
+    elif lighthouse:
+        key = command_key(lighthouse, 0, 0, with_arguments=False)
     else:  # The ranks that the agents claim keep two static launches apart.
         key = command_key(run, min_nodes, int(params.max_nodes), with_arguments=not static)
-    # A member refuses the id "default" without a key in the join.
-    given.setdefault("job_key", ",".join(sorted(map(str, hosts))) if len(hosts) > 1 else "embedded")
+        given.setdefault("job_key", "embedded")  # The members check the real one.
     return Settings(
         run=run,
         key="key-" + key,  # The library knows an agent by this prefix (client/channel/login.cc).
@@ -137,4 +141,5 @@ def read_settings(params: Any, static_options: StaticOptions, resources: context
         save_seconds=options.get("save_timeout", SAVE_SECONDS),
         conf=given,
         static=static,
+        is_shared=bool(lighthouse),
     )
