@@ -55,7 +55,7 @@ constexpr std::pair<Reason, std::string_view> kRemedies[] = {
      "cannot log in, write a password into DATA_DIR/new-root-password and restart that member."},
     {Reason::kInvalidAuthToken, "The token has expired or belongs to another cluster. Log in with {0}user=NAME."},
     {Reason::kJobTokenNeeded,
-     "The job's agents print it at their start; pass it in {0}token. The job's user needs none on a node of the job."},
+     "Each launch has a new one, which its agents print at their start; pass all of it in {0}token. The job's user needs none on a node of the job."},
     {Reason::kPermissionDenied,
      "No role of this user allows it. See `rallypoint user get NAME --detail`."},
     {Reason::kNoRootUser, "Create it first: rallypoint user add root"},

@@ -79,7 +79,8 @@ Result<bool> Job::is_news(const v1::EvidenceRequest& request) const {
   if (request.moved()) return diagnosis_.has_evidence(seat);
   // All members must measure the same size, and those of version 8 have dropped the fields of version 9.
   v1::NodeEvidence evidence = request.evidence();
-  clear_newer_fields(evidence, std::max(world_.version, ClusterVersion::k8));
+  if (world_.version < since::kEndedScripts)
+    for (v1::WorkerEvidence& worker : *evidence.mutable_workers()) worker.clear_has_ended();
   return diagnosis_.wants_evidence(seat, evidence.ByteSizeLong());
 }
 

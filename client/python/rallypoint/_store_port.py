@@ -23,7 +23,8 @@ class LoggingPort(_native.StorePort):
         super().__init__(native, {**settings, **_torch_versions.store_tls()})
         self._run = run
         self._closed = threading.Event()
-        threading.Thread(target=self._poll, name="rallypoint-store", daemon=True).start()
+        self._poller = threading.Thread(target=self._poll, name="rallypoint-store", daemon=True)
+        self._poller.start()
 
     def _poll(self) -> None:
         while not self._closed.wait(_POLL_SECONDS):
@@ -37,5 +38,7 @@ class LoggingPort(_native.StorePort):
 
     def close(self) -> None:
         self._closed.set()
+        if self._poller is not threading.current_thread():  # Its call would keep the port open for a moment.
+            self._poller.join()
         self.log_errors()
         super().close()

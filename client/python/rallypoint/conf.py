@@ -366,7 +366,8 @@ def hint_for(key: str, config: Dict[str, Any]) -> str:
 
 def _unknown_key(key: str, config: Dict[str, Any]) -> InvalidArgument:
     allowed = sorted([*_SECONDS, *_NUMBERS, *_OTHERS])
-    return InvalidArgument(f"--rdzv_conf: there is no key \"{key}\"; allowed are {', '.join(allowed)}{hint_for(key, config)}")
+    advice = "" if similar_key(key) else f"; allowed are {', '.join(allowed)}"
+    return InvalidArgument(f"--rdzv_conf: there is no key \"{key}\"{advice}{hint_for(key, config)}")
 
 
 def _field(key: str, value: Any, numbers: Dict[str, Tuple[str, str]]) -> Optional[Tuple[str, int]]:

@@ -11,7 +11,7 @@ SOURCE = "client/python/rallypoint/conf.py"
 INTRODUCTION = """\
 Give the options of the torchrun plug-in as one list, such as `--rdzv_conf=join_timeout=20m,node_name=gpu-01`, or in the
 variable `PET_RDZV_CONF`. A comma ends a value. A time is a number of seconds, or has a unit, as in `500ms`, `10m` or `1d12h`.
-The backend `rallypoint` refuses an unknown key. `rallypoint-embedded` only warns, because c10d ignores unknown keys.
+The backend `rallypoint` refuses an unknown key. `rallypoint-embedded` refuses one that resembles a known key, and warns of any other, because c10d ignores unknown keys.
 
 A key with the scope *job* holds for all nodes. The first agent that joins a job without agents sets these keys, and `--nnodes`.
 A later agent with other values warns that they are ignored. [`job.configure()`](../clients/python.md) changes them from Python.

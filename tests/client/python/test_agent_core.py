@@ -301,7 +301,9 @@ def test_a_spare_ends_the_lack_of_nodes() -> None:
 
 @pytest.mark.parametrize(("state", "code"), [("SUCCEEDED", 0), ("FAILED", 1), ("CANCELLED", 1), ("CLOSED", 1)])
 def test_an_agent_without_a_seat_exits_with_0_only_after_a_success(state: str, code: int) -> None:
-    assert effects.Exit(code) in ScriptedCore().post(events.Refused(JobEnd("train", state, "")))
+    end = JobEnd("train", state, "")
+    assert effects.Exit(code) in ScriptedCore().post(events.Refused(end, has_belonged=True))
+    assert effects.Exit(1) in ScriptedCore().post(events.Refused(end, has_belonged=False))
 
 
 @pytest.mark.parametrize(
@@ -317,4 +319,4 @@ def test_an_agent_without_a_seat_exits_with_0_only_after_a_success(state: str, c
 def test_only_a_failure_for_good_closes_the_run(end: events.Shutdown, decision: type) -> None:
     core = ScriptedCore()
     core.post(end, end)
-    assert [type(effect) for effect in core.of_kind(effects.Decision)] == [decision]
+    assert [type(effect) for effect in core.of_kind(effects.Decision)] == [decision, effects.Leave]

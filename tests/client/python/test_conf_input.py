@@ -59,5 +59,5 @@ def test_times_are_read_as_the_server_reads_them() -> None:
 def test_the_times_of_c10d_and_the_lighthouse_may_have_units() -> None:
     assert conf.check({"keep_alive_interval": "1m"})[0] == {"heartbeat_ms": 180_000}
     given = {"lighthouse": "job", "lighthouse_min_replicas": "2", "lighthouse_join_timeout": "2m"}
-    settings = {"min_replicas": 2, "join_timeout_ms": 120_000}
+    settings = {"min_replicas": 2, "knocks": True, "join_timeout_ms": 120_000}
     assert _lighthouse._settings_of(given) == {"job": "job", "settings": settings}

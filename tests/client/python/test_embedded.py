@@ -59,7 +59,7 @@ def test_security_options_are_refused(key: str) -> None:
         settings_of(**{key: "https"})
 
 
-@pytest.mark.parametrize("name", ["RALLYPOINT_TOKEN", "RALLYPOINT_CACERT", "TORCH_TCPSTORE_TLS_PSK"])
+@pytest.mark.parametrize("name", ["RALLYPOINT_USER", "RALLYPOINT_CACERT", "TORCH_TCPSTORE_TLS_PSK"])
 def test_security_variables_are_refused_without_showing_them(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(name, "secret")
     with pytest.raises(InvalidArgument, match=name) as raised:

@@ -98,12 +98,12 @@ def test_who_waits_too_long_is_told_for_whom(handler_of):
 
 
 def test_a_finished_run_is_opened_again_and_succeeded_before(handler_of, client):
-    first = handler_of("a")
+    first = handler_of("a", max_nodes=1)
     joined(first)
     assert first.shutdown() and first.shutdown()
     info = rallypoint.Job(client, "run").wait(10)
     assert info.state == "SUCCEEDED"
-    assert joined(handler_of("a"))[0][1:] == (0, 1)
+    assert joined(handler_of("a", max_nodes=1))[0][1:] == (0, 1)
     assert rallypoint.Job(client, "run").show().state in ("RUNNING", "DEGRADED")
 
 

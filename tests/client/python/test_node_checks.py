@@ -68,7 +68,7 @@ def check_runs(tmp_path: pathlib.Path) -> Callable[[str], list[str]]:
 
 
 def test_a_bad_node_gives_its_seat_to_a_spare_and_the_job_survives(start: Start, client: rallypoint.Client) -> None:  # noqa: F811
-    nodes = start("1", "a", restarts=1)
+    nodes = start("1", "a", conf="job_key=ours", restarts=1)
     nodes.worker("a")
     nodes.nodes = "1:2"
     nodes.start_agent("spare", PATH=path_with_gpus(nodes.directory / "bin", r"535.1\n535.1\n"))

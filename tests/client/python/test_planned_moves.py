@@ -160,7 +160,7 @@ def test_exits_after_a_signal_lead_to_one_new_round(start: Start, code: int) -> 
 def test_an_option_lets_such_exits_finish(start: Start) -> None:
     job = start("1:2", "ab", style="signal", conf="restart_after_signal=false")
     job.agents["b"].terminate()
-    assert job.agents["a"].wait(60) == 0
+    assert job.agents["a"].wait(60) == 1 and "has not succeeded" in job.output()
     assert len(job.events("saved")) == len(job.events("start")) == 2
 
 

@@ -3,6 +3,7 @@
 import random
 import re
 from typing import Any
+from unittest import mock
 
 import pytest
 from rallypoint._agent import rank_order
@@ -37,7 +38,7 @@ def test_the_default_order_is_that_of_the_installed_c10d():
     nodes = sorted(_NodeDesc(host, 1, 0) for host in hosts)
     state = _RendezvousState()
     state.participants = dict.fromkeys(nodes, 0)
-    executor = _DistributedRendezvousOpExecutor(nodes[0], None, None)
+    executor = _DistributedRendezvousOpExecutor(nodes[0], None, mock.Mock())
     executor._state = state
     executor._mark_rendezvous_complete()
     of_c10d = [node.addr for node in sorted(nodes, key=state.participants.get)]

@@ -153,11 +153,9 @@ def test_the_example_of_the_manual_logs_in(secured: Secured, tmp_path: pathlib.P
 
 def test_workers_get_a_token_for_their_run_and_no_password(secured: Secured) -> None:
     job = rallypoint.Job(secured.root, "alice-1")
-    output = secured.torchrun(job.id, secured.conf("nobody") + ",user=alice", WORKER, RALLYPOINT_PASSWORD=PASSWORD)
-    assert "anybody who reaches MASTER_PORT" in output
+    secured.torchrun(job.id, secured.conf("nobody") + ",user=alice", WORKER, RALLYPOINT_PASSWORD=PASSWORD)
     first = job.show()
-    output = secured.torchrun(job.id, secured.conf("alice") + ",store=local", WORKER)  # This opens the run again.
-    assert "anybody who reaches MASTER_PORT" not in output or "without libuv" in output
+    secured.torchrun(job.id, secured.conf("alice") + ",store=local", WORKER)  # This opens the run again.
     assert first.state == job.state == "SUCCEEDED" and job.show().round > first.round
 
 

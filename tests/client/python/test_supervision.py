@@ -116,7 +116,7 @@ def test_a_finished_node_serves_the_store_and_may_die(start: Start, client: rall
     nodes.kill_agent(first)
     nodes.execute(second, "sys.exit(0)")
     assert [agent.wait(60) for agent in nodes.agents.values()] == [0, 0]
-    assert nodes.job.state == "SUCCEEDED" and "nothing ran here" in nodes.output()
+    assert nodes.job.state == "SUCCEEDED" and "this node was not needed" in nodes.output()
 
 
 @pytest.mark.main
@@ -154,12 +154,14 @@ def test_an_agent_that_gets_sigterm_before_its_first_round_leaves(start: Start, 
 def test_a_node_that_leaves_during_the_exchange_of_ranks_ends_nobody(start: Start, endpoints: str) -> None:
     from rallypoint import torchrun
 
-    nodes = start("1:2", "a")
+    nodes = start("1:2", "a", conf="job_key=ours")
     wait_for("it waits", lambda: nodes.members(nodes.job._client), 60)
     dialect = nodes.job._client._call("/rallypoint.v1.Rendezvous/Describe", {"run": "train"})["run"]["dialect"]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(torchrun, "_dialect", lambda: dialect)  # The agent may have another PyTorch.
-        handler = torchrun.RallypointRendezvousHandler(endpoints.split(","), "train", 1, 2, conf={"node_name": "b"})
+        handler = torchrun.RallypointRendezvousHandler(
+            endpoints.split(","), "train", 1, 2, conf={"node_name": "b", "job_key": "ours"}
+        )
     answer = handler.next_rendezvous()
     store = answer[0] if isinstance(answer, tuple) else answer.store
     store.wait(["torchelastic/role_info0" if "before" in dialect else "torchelastic/role_info/0"])

@@ -136,7 +136,9 @@ class Ending:
         self.spare_leftovers()
         if not self._is_told_to_stop:
             if names := visible(self._leftovers.names()):
-                log.warning("run %s: the ended workers have left %s, which are killed", self._membership.run, names)
+                log.warning(
+                    "run %s: the ended workers have left processes, which are killed: %s", self._membership.run, names
+                )
             self._await_death(self._leftovers.kill)
 
     def _is_script(self, pid: int) -> bool:

@@ -77,7 +77,7 @@ class Knocks:
     def serve(self, port: StorePort | None, clients: Iterable[str] = ()) -> None:
         """A round begins. `port` is the guarded one of this agent, if it has one."""
         if port is not None:
-            _knock(port._replace(host="127.0.0.1"), [*_LOOPBACK, *clients])
+            _knock(StorePort("127.0.0.1", *port[1:]), [*_LOOPBACK, *clients])
         self._served, self._master = port, None
 
     def knock_at_master(self, port: StorePort) -> None:
@@ -87,7 +87,7 @@ class Knocks:
 
     def admit_all(self, reason: str) -> None:
         if (port := self._served) is not None and port != self._opened:
-            _knock(port._replace(host="127.0.0.1"), _EVERYBODY)
+            _knock(StorePort("127.0.0.1", *port[1:]), _EVERYBODY)
             self._opened = port
             log.warning("run %s: MASTER_PORT admits all machines, because %s", self._run, reason)
 

@@ -177,12 +177,13 @@ TEST(AgentLiveness, APromiseExcusesNeitherASilentAgentNorABrokenConnection) {
   EXPECT_THAT(e.pass(4), ElementsAre(HasSubstr("b: its connection broke")));
 }
 
-TEST(AgentLiveness, ARestartedAgentNeedNotWaitForItsOldSelf) {
+TEST(AgentLiveness, ASuccessorWaitsForTheGraceOfAResetConnection) {
   LivenessCluster d;
   d.join("a", d.leader);
   d.join("b", d.follower);
   d.replace("b", AgentLiveness::End::kBroken);
-  EXPECT_THAT(d.pass(0.1), ElementsAre(HasSubstr("b: its connection broke")));
+  EXPECT_THAT(d.pass(2.4), IsEmpty());
+  EXPECT_THAT(d.pass(1), ElementsAre(HasSubstr("b: its connection broke")));
   EXPECT_EQ(d.story.state_of("b"), v1::WAITING) << "the new one has the place";
   EXPECT_THAT(d.pass(100), IsEmpty());
 }
