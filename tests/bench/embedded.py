@@ -94,7 +94,7 @@ def loss() -> None:
 def print_sizes(job: LanJob) -> None:
     for host in "abc":
         peak = re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{job.members(host)[0]}/status").read_text())[0]
-        files = job.run(host, "du -sk /dev/shm").split()[0]
+        files = job.run(host, f"du -sk {host}").split()[0]
         print(f"member {host}: {int(peak) * 1024e-6:.0f} MB of memory, {int(files) * 1024e-6:.0f} MB of files")
 
 

@@ -9,6 +9,7 @@ import glob
 import http.client
 import os
 import pathlib
+import re
 import shlex
 import shutil
 import signal
@@ -242,8 +243,12 @@ class ScenarioJob:
         for port in self._ports:
             # An embedded member ends with its agent, and the others may then have to elect a leader.
             with contextlib.suppress(OSError, http.client.HTTPException, RallyError):
-                return post_json(port, WATCH_PATH, request, {}, WAIT_SECONDS, RallyError)
+                return post_json(port, WATCH_PATH, request, {"Authorization": self._token()}, WAIT_SECONDS, RallyError)
         return None
+
+    def _token(self) -> str:
+        """Only embedded members have one."""
+        return "".join(re.findall(r"&token=(\S+)", self.training.output())[:1])
 
     def _is_alive(self, event: str) -> bool:
         """True if a worker or its child has told this event, and still runs."""

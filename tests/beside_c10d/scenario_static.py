@@ -62,6 +62,8 @@ class StaticJob(ScenarioJob):
             "--fail",
             "--noproxy",
             "*",
+            "--header",
+            f"Authorization: {self._token()}",
             "--data",
             json.dumps(request),
             url,
