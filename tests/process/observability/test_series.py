@@ -153,6 +153,7 @@ def test_a_sweep_hides_no_job_that_has_failed_or_restarts(client: Http) -> None:
     wait_for("the end", lambda: scrape(client)["rallypoint_jobs", "succeeded"] == len(trials), 30)
     assert scrape(client)["rallypoint_job_needs_attention", "failed", "failed"] == 1
     assert known(job_series(client, "failed")["median_step"])[-1] == 7
+    client.call("Rendezvous/Leave", {"run": "failed", "node": "a", "incarnation": 1})
     client.call("Rendezvous/Reopen", {"run": "failed"})
     ReportingJob(client, "failed")
     wait_for("the launch", lambda: ("rallypoint_job_needs_attention", "failed", "failed") not in scrape(client), 30)

@@ -132,6 +132,8 @@ def test_rounds_and_closing_outlive_every_process(cluster, start):
         node.wait_healthy()
     with pytest.raises(Refused, match="closed by operator: maintenance"):
         anywhere(cluster, "join", run="job", node={"name": "a", "incarnation": "5", "local_world_size": 1})
+    for agent in agents:
+        anywhere(cluster, "leave", run="job", node=agent.name_, incarnation=str(agent.incarnation))
     anywhere(cluster, "reopen", run="job")
     again = start(["a", "b"])[2:]
     wait_for("they meet again", lambda: met(again, 2), 15)
