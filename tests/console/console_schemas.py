@@ -208,6 +208,6 @@ class Comparison:
         """A job's state is read as text, so tsc does not check the names with which the pages compare it."""
         states = self._rpcs["/rallypoint/v1/jobs/move"].input_type.fields_by_name["to"].enum_type
         for file in self._files.values():
-            for found in re.finditer(r"\bJOB_[A-Z_]+", file.source):
+            for found in re.finditer(r'(?<!reason === ")\bJOB_[A-Z_]+', file.source):
                 if found[0] not in states.values_by_name:
                     self._note(file.at(*found.span()), f"{states.name} has no value {found[0]}")
