@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <tuple>
+#include <utility>
 
 namespace rallypoint::node_sim {
 
@@ -41,6 +42,7 @@ void RunModel::set_state(size_t node, v1::MemberState to) {
 Code RunModel::join(size_t node, uint64_t after_round) {
   if (state == v1::CLOSED) return Code::kFailedPrecondition;
   if (state == v1::RUN_STATE_UNSPECIFIED) state = v1::FORMING;
+  if (after_round == round) nodes[node].holds = false;
   if (nodes[node].state == v1::WAITING || nodes[node].state == v1::SPARE) return Code::kOk;
   if (nodes[node].state == v1::SEATED && state == v1::RUNNING) {
     if (after_round < round) return Code::kOk;
@@ -50,8 +52,9 @@ Code RunModel::join(size_t node, uint64_t after_round) {
   return Code::kOk;
 }
 
-Code RunModel::leave(size_t node) {
-  if (nodes[node].state == kAbsent) return Code::kNotFound;
+Code RunModel::leave(size_t node, bool is_own_agent) {
+  const bool has_released = is_own_agent && std::exchange(nodes[node].holds, false);
+  if (nodes[node].state == kAbsent) return has_released ? Code::kOk : Code::kNotFound;
   if (nodes[node].state == v1::SEATED && state == v1::RUNNING) break_round(false);
   set_state(node, kAbsent);
   return Code::kOk;
@@ -75,7 +78,10 @@ Code RunModel::close(v1::JobState result) {
   // A run that was opened again and had no round since does not undo the success of its job.
   job = result == v1::JOB_FAILED && round != 0 && round == succeeded_round ? v1::JOB_SUCCEEDED : result;
   lacks_culprit = false;
-  for (size_t node = 0; node < kNodes; ++node) set_state(node, kAbsent);
+  for (size_t node = 0; node < kNodes; ++node) {
+    nodes[node].holds |= nodes[node].state == v1::SEATED;
+    set_state(node, kAbsent);
+  }
   return Code::kOk;
 }
 
@@ -137,7 +143,8 @@ void RunModel::settle() {
     const bool is_culprit_seated = culprit != kNodes && nodes[culprit].state == v1::SEATED;
     if (count(v1::SEATED) == (is_culprit_seated ? 1 : 0)) close(v1::JOB_FAILED);
   }
-  if (state == v1::FORMING && count(v1::SEATED) == 0 && count(v1::WAITING) >= min_nodes) start_round();
+  const bool is_held = count(v1::SEATED) != 0 || std::ranges::any_of(nodes, &Node::holds);
+  if (state == v1::FORMING && !is_held && count(v1::WAITING) >= min_nodes) start_round();
   for (const size_t node : queue)
     if (has_room() && !nodes[node].is_parked()) nodes[node].state = v1::WAITING;
   has_newcomers = state == v1::RUNNING && count(v1::WAITING) != 0;

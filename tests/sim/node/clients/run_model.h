@@ -26,6 +26,7 @@ struct RunModel {
     uint64_t last_round = 0;
     uint32_t failures = 0, blames = 0;
     uint64_t promise = 0, bad_health = 0, cool_down = 0;
+    bool holds = false;  ///< it was seated when the run closed, and its workers may still run
 
     [[nodiscard]] bool is_parked() const { return bad_health != 0 || cool_down != 0; }
     auto operator<=>(const Node&) const = default;
@@ -36,7 +37,7 @@ struct RunModel {
 
   // Events. settle() must follow each of them.
   Code join(size_t node, uint64_t after_round);
-  Code leave(size_t node);
+  Code leave(size_t node, bool is_own_agent);
   Code fail(size_t node, uint64_t failed_round, uint64_t call);
   Code close(v1::JobState result);
   Code reopen();

@@ -118,9 +118,12 @@ class RunWorkload final : public ModelWorkload<RunModel> {
     episode.known["attempt"] = round.attempt();
   }
 
-  static Call leave_run(const Episode& episode, size_t node) {
-    return event(Kind::kLeave, about_node<v1::LeaveRequest>(episode, node),
-                 [=](RunModel& run) { return run.leave(node); });
+  /// Without an incarnation it is an operator who removes the node.
+  Call leave_run(const Episode& episode, size_t node) {
+    auto request = about_node<v1::LeaveRequest>(episode, node);
+    request.set_incarnation(world_.random.chance(1, 4) ? 0 : 1);
+    return event(Kind::kLeave, request,
+                 [=](RunModel& run) { return run.leave(node, request.incarnation() != 0); });
   }
 
   Call fail(Episode& episode, size_t node) {
