@@ -279,8 +279,10 @@ def test_every_operation_of_a_c10d_store(client):
 
 def test_wrong_options_of_the_plug_in_are_named():
     from rallypoint.torchrun import _conf
-    with pytest.raises(rallypoint.InvalidArgument, match="last_cal_timeout.*allowed are.*last_call_timeout"):
+    with pytest.raises(rallypoint.InvalidArgument, match="last_cal_timeout.*Did you mean last_call_timeout"):
         _conf({"last_cal_timeout": "3"})
+    with pytest.raises(rallypoint.InvalidArgument, match="colour.*allowed are.*last_call_timeout"):
+        _conf({"colour": "3"})
     with pytest.raises(rallypoint.InvalidArgument, match="heartbeat_timeout='soon'"):
         _conf({"heartbeat_timeout": "soon"})
     with pytest.raises(rallypoint.InvalidArgument, match="on_lost='wait' is not one of stop, continue"):
