@@ -35,11 +35,9 @@ std::string ask_local_agent(const std::string& host, const std::string& port) {
   boost::asio::local::stream_protocol::socket socket(context);
   const boost::asio::local::stream_protocol::endpoint agent(socket_name(host, port));
   boost::system::error_code error;
-  socket.open(agent.protocol(), error);
-  if (!error) socket.non_blocking(true, error);
+  if (socket.open(agent.protocol(), error) || socket.non_blocking(true, error)) return {};
   // Asio's own call would wait for an agent that is stopped.
-  if (error || ::connect(socket.native_handle(), agent.data(), static_cast<socklen_t>(agent.size())) != 0)
-    return {};
+  if (::connect(socket.native_handle(), agent.data(), static_cast<socklen_t>(agent.size())) != 0) return {};
   // Any user can take such a name.
   ucred owner{};
   socklen_t size = sizeof owner;

@@ -2,6 +2,7 @@
 
 #include <array>
 #include <boost/asio/write.hpp>
+#include <tuple>
 #include <utility>
 
 namespace rallypoint::client {
@@ -37,7 +38,7 @@ Forwarder::~Forwarder() {
   error_code ignored;
   for (const auto& weak : links_)
     if (const auto link = weak.lock())
-      for (Link::End* end : {&link->client, &link->store}) end->socket.close(ignored);
+      for (Link::End* end : {&link->client, &link->store}) std::ignore = end->socket.close(ignored);
 }
 
 void Forwarder::forward(tcp::socket client) {
@@ -47,15 +48,15 @@ void Forwarder::forward(tcp::socket client) {
   }
   const auto link = std::make_shared<Link>(std::move(client));
   links_.push_back(link);
-  link->store.socket.async_connect({boost::asio::ip::address_v4::loopback(), port_},
-                                   [link](error_code error) {
-                                     if (error) return;
-                                     for (Link::End* end : {&link->client, &link->store})
-                                       end->socket.set_option(tcp::no_delay(true), error);
-                                     link->client.socket.set_option(tcp::socket::keep_alive(true), error);
-                                     link->pass(link->client, link->store);
-                                     link->pass(link->store, link->client);
-                                   });
+  link->store.socket.async_connect(
+      {boost::asio::ip::address_v4::loopback(), port_}, [link](error_code error) {
+        if (error) return;
+        for (Link::End* end : {&link->client, &link->store})
+          std::ignore = end->socket.set_option(tcp::no_delay(true), error);
+        std::ignore = link->client.socket.set_option(tcp::socket::keep_alive(true), error);
+        link->pass(link->client, link->store);
+        link->pass(link->store, link->client);
+      });
 }
 
 }  // namespace rallypoint::client

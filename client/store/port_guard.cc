@@ -6,6 +6,7 @@
 #include <array>
 #include <boost/asio/ip/network_v6.hpp>
 #include <sstream>
+#include <tuple>
 #include <utility>
 
 namespace rallypoint::client {
@@ -43,8 +44,7 @@ PortGuard::PortGuard(Channel& channel, std::string secret, std::function<void(So
 void PortGuard::screen(Socket socket) {
   error_code error;
   const Address source = as_v6(socket.remote_endpoint(error).address());
-  if (!error) socket.non_blocking(true, error);
-  if (error) return;
+  if (error || socket.non_blocking(true, error)) return;
   const auto place = visitors_.insert(visitors_.end(), {.socket = std::move(socket), .source = source});
   if (!admits(source)) {
     place->patience = channel_.make_timer();
@@ -125,7 +125,7 @@ void PortGuard::stop_waiting(Place place) {
     // This ends the wait that is under way. Its handler still takes a knock that has arrived.
     place->is_late = true;
     error_code ignored;
-    place->socket.shutdown(Socket::shutdown_receive, ignored);
+    std::ignore = place->socket.shutdown(Socket::shutdown_receive, ignored);
     return;
   }
   on_refused_(text_of(place->source) +

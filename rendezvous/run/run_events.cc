@@ -8,7 +8,7 @@
 namespace rallypoint::rendezvous {
 namespace {
 
-constexpr int64_t kPromiseMsMax = 24 * 3600 * 1000;
+constexpr int64_t kPromiseMsMax = int64_t{24} * 3600 * 1000;
 
 /// Plug-ins that do not know stopped_first also stop their workers before they leave.
 bool was_stopped_first(const v1::LeaveRequest& request) {
@@ -21,7 +21,7 @@ Status Run::apply(const v1::JoinRequest& request, const Moment& moment) {
   const v1::Node& node = request.node();
   std::optional<v1::RunConfig> wanted;  // the config that a new agent asks for, unless the run has it
   bool has_replaced = false;
-  const Status status = take_event(moment, [&]() -> Result<AfterEvent> {
+  Status status = take_event(moment, [&]() -> Result<AfterEvent> {
     if (settings_.adopt_keys(request)) interruptions_.end_interruption();
     RALLY_RETURN_IF_ERROR(settings_.check_join(request));
     if (request.after_round() == 0) wanted = settings_.offer_config(request.config());

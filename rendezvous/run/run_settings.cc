@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "raft/base/check.h"
 #include "raft/base/reason.h"
 #include "rendezvous/run/run_config.h"
 
@@ -84,6 +85,7 @@ void RunSettings::adopt_requested_config() {
   for (const auto& [name, record] : roster_)
     if (record.is_present() && (first == nullptr || record.row.join_order() < first->join_order()))
       first = &record.row;
+  RALLY_CHECK(first != nullptr, "run", row_.id());
   *row_.mutable_config() = first->wanted();
   on_config_changed();
 }

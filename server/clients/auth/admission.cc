@@ -1,7 +1,6 @@
 #include "server/clients/auth/admission.h"
 
-#include <strings.h>
-
+#include <boost/beast/core/string.hpp>
 #include <utility>
 
 #include "raft/base/base64.h"
@@ -15,8 +14,7 @@ namespace {
 
 /// Removes a scheme such as "Basic " if it is there. Its case does not matter (RFC 9110 11.1).
 bool remove_scheme(std::string_view& credentials, std::string_view scheme) {
-  if (credentials.size() < scheme.size() || credentials[scheme.size() - 1] != ' ') return false;
-  if (strncasecmp(credentials.data(), scheme.data(), scheme.size()) != 0) return false;
+  if (!boost::beast::iequals(credentials.substr(0, scheme.size()), scheme)) return false;
   credentials = option_text::trim(credentials.substr(scheme.size()));
   return true;
 }

@@ -122,6 +122,7 @@ class Cluster {
                                          .notes = true,
                                          .runs_with_peers = request.traits().runs_with_peers()};
     std::vector<Port*> endpoints;
+    endpoints.reserve(ports_.size());
     for (Port& port : ports_) endpoints.push_back(&port);
     const auto on_news = [this, index](const SimAgent::Session::News& news) {
       add_event(index, R"("news":)" + news_as_json(news, agents_[index].session().round()));
